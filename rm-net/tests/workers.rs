@@ -21,7 +21,6 @@ use rm_rwlock::OwnedWriteGuard;
 use rm_test_support::net::{Cluster, background_reads, long_cache, until, within};
 use tokio::sync::{Mutex, Notify};
 
-const LEASE: Duration = Duration::from_secs(60);
 const SHORT_LEASE: Duration = Duration::from_secs(4);
 
 static TURN: Mutex<()> = Mutex::const_new(());
@@ -79,7 +78,7 @@ async fn single_request_wakes_only_one_worker() {
     let _turn = TURN.lock().await;
     // Busy polling would hide the wake-up of a second worker.
     rm_net::set_busy_poll(false);
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client_with("a", long_cache).await;
     let before = sleeps();
     take_new(&client, 0, 0..REQUESTS).await;
@@ -102,7 +101,7 @@ async fn many_clients_are_served_by_several_workers() {
     const ROUNDS_MAX: u64 = 200;
     let _turn = TURN.lock().await;
     rm_net::set_busy_poll(true);
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let names: Vec<_> = (0..CLIENTS).map(|number| format!("c{number}")).collect();
     let clients = join_all(names.iter().map(|name| cluster.client(name))).await;
     let wanted = std::thread::available_parallelism().map_or(1, |count| count.get().min(2));
@@ -167,32 +166,12 @@ async fn assert_renewed_during_stall(
     .await;
 }
 
-#[tokio::test]
-async fn server_answers_renewals_while_the_session_is_stalled() {
-    let _turn = TURN.lock().await;
-    let cluster = Cluster::new(SHORT_LEASE).await;
-    let client = cluster.client("a").await;
-    let guard = client.rw_lock("held").write_owned().await.expect("free");
-    let passed = client.rw_lock("passed").write_owned().await.expect("free");
-    let request = cluster.server.rw_lock("passed").write_owned().into_future();
-    assert_renewed_during_stall(&guard, request, async { drop(passed) }).await;
-}
-
-#[tokio::test]
-async fn client_renews_while_its_thread_is_stalled() {
-    let _turn = TURN.lock().await;
-    let cluster = Cluster::new(SHORT_LEASE).await;
-    let client = cluster.client_with("client", background_reads).await;
-    let guard = client.rw_lock("held").write_owned().await.expect("free");
-    let mut request = pin!(cluster.server.rw_lock("held").write_owned().into_future());
-    let recall = async { assert!(request.as_mut().now_or_never().is_none()) };
-    assert_renewed_during_stall(&guard, guard.wanted(), recall).await;
-}
-
 /// Starts a server, and a relay that grants much shorter leases than it announces.
 async fn server_and_relay() -> (Cluster, Node, Client) {
-    let cluster = Cluster::new(SHORT_LEASE).await;
-    let relay = Node::builder().listen("127.0.0.1:0").lease(LEASE / 2);
+    let cluster = Cluster::with_lease(SHORT_LEASE).await;
+    let relay = Node::builder()
+        .listen("127.0.0.1:0")
+        .lease(Duration::from_secs(30));
     let relay = relay
         .creditor(&cluster.endpoint)
         .start()
@@ -203,22 +182,48 @@ async fn server_and_relay() -> (Cluster, Node, Client) {
     (cluster, relay, client.expect("connected"))
 }
 
-#[tokio::test]
-async fn relay_renews_a_shortened_lease_while_the_session_is_stalled() {
-    let _turn = TURN.lock().await;
-    let (_cluster, relay, client) = server_and_relay().await;
-    let guard = client.rw_lock("held").write_owned().await.expect("free");
-    let passed = client.rw_lock("passed").write_owned().await.expect("free");
-    let request = relay.rw_lock("passed").write_owned().into_future();
-    assert_renewed_during_stall(&guard, request, async { drop(passed) }).await;
-}
+mod timed {
+    use super::*;
 
-#[tokio::test]
-async fn client_renews_a_shortened_lease_while_its_thread_is_stalled() {
-    let _turn = TURN.lock().await;
-    let (_cluster, relay, client) = server_and_relay().await;
-    let guard = client.rw_lock("held").write_owned().await.expect("free");
-    let mut request = pin!(relay.rw_lock("held").write_owned().into_future());
-    let recall = async { assert!(request.as_mut().now_or_never().is_none()) };
-    assert_renewed_during_stall(&guard, guard.wanted(), recall).await;
+    #[tokio::test]
+    async fn server_answers_renewals_while_the_session_is_stalled() {
+        let _turn = TURN.lock().await;
+        let cluster = Cluster::with_lease(SHORT_LEASE).await;
+        let client = cluster.client("a").await;
+        let guard = client.rw_lock("held").write_owned().await.expect("free");
+        let passed = client.rw_lock("passed").write_owned().await.expect("free");
+        let request = cluster.server.rw_lock("passed").write_owned().into_future();
+        assert_renewed_during_stall(&guard, request, async { drop(passed) }).await;
+    }
+
+    #[tokio::test]
+    async fn client_renews_while_its_thread_is_stalled() {
+        let _turn = TURN.lock().await;
+        let cluster = Cluster::with_lease(SHORT_LEASE).await;
+        let client = cluster.client_with("client", background_reads).await;
+        let guard = client.rw_lock("held").write_owned().await.expect("free");
+        let mut request = pin!(cluster.server.rw_lock("held").write_owned().into_future());
+        let recall = async { assert!(request.as_mut().now_or_never().is_none()) };
+        assert_renewed_during_stall(&guard, guard.wanted(), recall).await;
+    }
+
+    #[tokio::test]
+    async fn relay_renews_a_shortened_lease_while_the_session_is_stalled() {
+        let _turn = TURN.lock().await;
+        let (_cluster, relay, client) = server_and_relay().await;
+        let guard = client.rw_lock("held").write_owned().await.expect("free");
+        let passed = client.rw_lock("passed").write_owned().await.expect("free");
+        let request = relay.rw_lock("passed").write_owned().into_future();
+        assert_renewed_during_stall(&guard, request, async { drop(passed) }).await;
+    }
+
+    #[tokio::test]
+    async fn client_renews_a_shortened_lease_while_its_thread_is_stalled() {
+        let _turn = TURN.lock().await;
+        let (_cluster, relay, client) = server_and_relay().await;
+        let guard = client.rw_lock("held").write_owned().await.expect("free");
+        let mut request = pin!(relay.rw_lock("held").write_owned().into_future());
+        let recall = async { assert!(request.as_mut().now_or_never().is_none()) };
+        assert_renewed_during_stall(&guard, guard.wanted(), recall).await;
+    }
 }

@@ -51,7 +51,7 @@ async fn restart(cluster: &mut Cluster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_concurrent_requests_are_served_without_losing_a_lease() {
     let _machine = MACHINE.lock().await;
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::with_lease(LEASE).await;
     let client = cluster.client("greedy").await;
     let held = client.rw_lock("held").write_owned().await.expect("free");
     let good = Bystanders::of(&cluster).await;
@@ -64,7 +64,7 @@ async fn many_concurrent_requests_are_served_without_losing_a_lease() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn releasing_many_locks_together_does_not_delay_other_clients() {
     let _machine = MACHINE.lock().await;
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::with_lease(LEASE).await;
     let client = cluster.client("greedy").await;
     let guards = read(&client, locks()).await;
     let good = Bystanders::of(&cluster).await;
@@ -84,7 +84,7 @@ async fn releasing_many_locks_together_does_not_delay_other_clients() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_with_many_cached_locks_keeps_held_ones_across_server_restart() {
     let _machine = MACHINE.lock().await;
-    let mut cluster = Cluster::new(LEASE).await;
+    let mut cluster = Cluster::with_lease(LEASE).await;
     let client = cluster.client_with("greedy", long_cache).await;
     drop(read(&client, locks()).await);
     let held = client.rw_lock("held").write_owned().await.expect("free");
@@ -101,7 +101,7 @@ async fn client_with_many_cached_locks_keeps_held_ones_across_server_restart() {
 async fn reader_of_3_000_locks_receives_60_kb_values_concurrently() {
     let _machine = MACHINE.lock().await;
     const BYTES: usize = 60 << 10;
-    let cluster = Cluster::with(LEASE, |builder| builder.value_bytes_max(BYTES)).await;
+    let cluster = Cluster::with(|builder| builder.lease(LEASE).value_bytes_max(BYTES)).await;
     let writer = Client::builder().endpoint(&cluster.endpoint);
     let writer = writer.value_bytes_max(BYTES).connect().await;
     let writer = writer.expect("connected");
@@ -137,7 +137,7 @@ async fn thousand_clients_acquire_one_lock_in_turn_without_stalls() {
     };
     setrlimit(Resource::Nofile, raised).expect("the soft limit can be raised to the hard limit");
 
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::with_lease(LEASE).await;
     let mut clients = Vec::new();
     for n in 0..1_000 {
         clients.push(cluster.client(&format!("client-{n}")).await);

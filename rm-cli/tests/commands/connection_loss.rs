@@ -17,12 +17,14 @@ const UNSTOPPABLE_SCRIPT: &str =
 
 /// Disrupts the holder's connection while another client waits for the lock.
 async fn cut(cable: Cable) {
-    let daemon = Daemon::start_with_lease("2s");
+    // Without a connection, `rmctl` may wait for half of the server's lease before it exits.
+    let daemon = Daemon::start_with_lease("15s");
     let proxy = Proxy::to(&daemon.address).await;
     let pipe = daemon.dir.path().join("pipe");
     let made = Command::new("mkfifo").arg(&pipe).status();
     assert!(made.expect("started").success());
-    let mut command = rmctl(&["lock", "x", "--", "sh", "-c", UNSTOPPABLE_SCRIPT]);
+    let mut command = rmctl(&["lock", "--lease=2s", "x"]);
+    command.args(["--", "sh", "-c", UNSTOPPABLE_SCRIPT]);
     command.env("RM_ENDPOINTS", &proxy.endpoint);
     command.env("PIPE", &pipe);
     // The pipe reaches EOF when the last process of the command exits. `rmctl` itself does not hold

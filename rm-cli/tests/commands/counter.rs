@@ -42,20 +42,6 @@ fn concurrent_increments_return_unique_values() {
 }
 
 #[test]
-fn counter_is_in_doubt_after_restart_and_error_gives_remedy() {
-    let mut daemon = Daemon::start_with_lease("1s");
-    number(&daemon, &["--add", "5"]);
-    daemon.kill_and_start_again("1s");
-    let doubt = daemon.run(&["counter", "orders", "--add", "1"]);
-    assert_eq!(code(&doubt), Some(1));
-    let said = stderr(&doubt);
-    assert!(said.contains("--at-least"), "{said}");
-    assert!(said.contains("rmctl txn put --add"), "{said}");
-    assert_eq!(number(&daemon, &["--at-least", "5"]), "5");
-    assert_eq!(number(&daemon, &["--add", "1"]), "6");
-}
-
-#[test]
 fn width_mismatch_error_reports_actual_width() {
     let daemon = Daemon::start();
     number(&daemon, &["--bits", "32", "--set", "4294967295"]);
@@ -93,32 +79,9 @@ fn interrupted_commands_never_put_the_counter_in_doubt() {
     assert_eq!(number(&daemon, &[]), printed.to_string());
 }
 
-#[test]
-fn new_counter_starts_at_0_after_every_crash() {
-    let mut daemon = Daemon::start_with_lease("1s");
-    number(&daemon, &["--add", "5"]);
-    for name in ["first", "second"] {
-        daemon.kill_and_start_again("1s");
-        let new = daemon.run(&["counter", name, "--add", "1"]);
-        assert_eq!(stdout(&new).trim(), "1", "{}", stderr(&new));
-    }
-    for name in ["orders", "first"] {
-        let old = daemon.run(&["counter", name, "--add", "1"]);
-        assert!(stderr(&old).contains("--at-least"), "{name}");
-    }
-}
-
-#[test]
-fn counter_that_was_only_read_is_new_after_a_crash() {
-    let mut daemon = Daemon::start_with_lease("1s");
-    assert_eq!(number(&daemon, &[]), "0");
-    daemon.kill_and_start_again("1s");
-    assert_eq!(number(&daemon, &["--add", "1"]), "1");
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn change_that_the_server_does_not_confirm_in_time_is_reported() {
-    let daemon = Daemon::start_with_lease("5m");
+    let daemon = Daemon::start();
     let proxy = Proxy::to(&daemon.address).await;
     // The command waits one second for the confirmation.
     proxy.set_delays(Duration::ZERO, Duration::from_millis(1_200));
@@ -127,4 +90,45 @@ async fn change_that_the_server_does_not_confirm_in_time_is_reported() {
     command.args(["counter", "orders", "-w", "60", "--add", "1"]);
     let adder = Running::start(command);
     assert!(adder.errors.find("has not confirmed").is_some());
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn counter_is_in_doubt_after_restart_and_error_gives_remedy() {
+        let mut daemon = Daemon::start_with_lease("1s");
+        number(&daemon, &["--add", "5"]);
+        daemon.kill_and_start_again_with(&["--lease", "1s"]);
+        let doubt = daemon.run(&["counter", "orders", "--add", "1"]);
+        assert_eq!(code(&doubt), Some(1));
+        let said = stderr(&doubt);
+        assert!(said.contains("--at-least"), "{said}");
+        assert!(said.contains("rmctl txn put --add"), "{said}");
+        assert_eq!(number(&daemon, &["--at-least", "5"]), "5");
+        assert_eq!(number(&daemon, &["--add", "1"]), "6");
+    }
+
+    #[test]
+    fn new_counter_starts_at_0_after_every_crash() {
+        let mut daemon = Daemon::start_with_lease("1s");
+        number(&daemon, &["--add", "5"]);
+        for name in ["first", "second"] {
+            daemon.kill_and_start_again_with(&["--lease", "1s"]);
+            let new = daemon.run(&["counter", name, "--add", "1"]);
+            assert_eq!(stdout(&new).trim(), "1", "{}", stderr(&new));
+        }
+        for name in ["orders", "first"] {
+            let old = daemon.run(&["counter", name, "--add", "1"]);
+            assert!(stderr(&old).contains("--at-least"), "{name}");
+        }
+    }
+
+    #[test]
+    fn counter_that_was_only_read_is_new_after_a_crash() {
+        let mut daemon = Daemon::start_with_lease("1s");
+        assert_eq!(number(&daemon, &[]), "0");
+        daemon.kill_and_start_again_with(&["--lease", "1s"]);
+        assert_eq!(number(&daemon, &["--add", "1"]), "1");
+    }
 }

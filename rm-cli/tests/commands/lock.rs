@@ -108,11 +108,11 @@ fn stopping_server_reports_only_held_locks_as_busy() {
 
 #[test]
 fn wait_after_server_crash_is_explained_on_stderr() {
-    let mut daemon = Daemon::start_with_lease("60s");
+    let mut daemon = Daemon::start();
     let mut holder = daemon.hold(&["x"], "read line");
     // Kill the holder, so that no client can tell the restarted server that the lock is free.
     holder.child.kill().expect("killed");
-    daemon.kill_and_start_again("60s");
+    daemon.kill_and_start_again();
     let waiting = Running::start(daemon.rmctl(&["lock", "x", "--", "true"]));
     let told = waiting.errors.next().expect("a line");
     assert!(told.contains("waiting for lock 'x'"), "{told}");
@@ -286,8 +286,8 @@ fn the_lock_is_free_as_soon_as_the_command_has_ended() {
 #[cfg(any(target_os = "linux", target_os = "android", target_os = "freebsd"))]
 #[test]
 fn killing_rmctl_kills_command_and_frees_lock_after_lease() {
-    let daemon = Daemon::start_with_lease("1s");
-    let mut holder = daemon.hold(&["x"], "exec sleep 1000");
+    let daemon = Daemon::start();
+    let mut holder = daemon.hold(&["--lease=2s", "x"], "exec sleep 1000");
     holder.signal(Signal::KILL);
     // The command inherits our pipe, so EOF means that the command has exited.
     assert_eq!(holder.lines.next(), None);
@@ -297,36 +297,12 @@ fn killing_rmctl_kills_command_and_frees_lock_after_lease() {
 }
 
 #[test]
-fn lost_lock_sends_sigterm_then_sigkill_before_server_can_regrant() {
-    let lease = Duration::from_secs(3);
-    let daemon = Daemon::start_with_lease("3s");
-    let script = "trap 'echo told' TERM; echo ready; while :; do sleep 1000; done";
-    let mut holder = daemon.hold(&["x"], script);
-    assert_eq!(holder.lines.next().as_deref(), Some("ready"));
-    let silent = Instant::now();
-    daemon.signal(Signal::STOP);
-    assert_eq!(holder.lines.next().as_deref(), Some("told"));
-    let told = silent.elapsed();
-    // `rmctl` prints this message after it has sent the signal.
-    assert!(holder.errors.find("killing the command").is_some());
-    let killed = silent.elapsed();
-    assert_eq!(holder.lines.next(), None);
-    assert_eq!(holder.end().code(), Some(113));
-    // Before it regrants the lock, the server waits a full lease from the last renewal that it
-    // answered, plus a margin for clock drift.
-    assert!(killed < lease.mul_f64(1.02), "killed after {killed:?}");
-    assert!(
-        told < killed,
-        "SIGTERM after {told:?}, SIGKILL after {killed:?}"
-    );
-}
-
-#[test]
 fn on_lost_term_sends_sigterm_but_not_sigkill() {
-    let daemon = Daemon::start_with_lease("1s");
+    // Without a connection, `rmctl` may wait for half of the server's lease before it exits.
+    let daemon = Daemon::start_with_lease("15s");
     // In some shells, a trap interrupts `read`.
     let script = "trap 'echo told' TERM; echo ready; until read line; do :; done; echo $line";
-    let mut holder = daemon.hold(&["--on-lost", "term", "x"], script);
+    let mut holder = daemon.hold(&["--lease=2s", "--on-lost", "term", "x"], script);
     assert_eq!(holder.lines.next().as_deref(), Some("ready"));
     daemon.signal(Signal::STOP);
     assert!(holder.errors.find("the lock is lost").is_some());
@@ -338,8 +314,12 @@ fn on_lost_term_sends_sigterm_but_not_sigkill() {
 
 #[test]
 fn on_lost_notify_keeps_command_running_and_sets_exit_code() {
-    let daemon = Daemon::start_with_lease("1s");
-    let mut holder = daemon.hold(&["--on-lost", "notify", "x"], "read line; echo $line");
+    // Without a connection, `rmctl` may wait for half of the server's lease before it exits.
+    let daemon = Daemon::start_with_lease("15s");
+    let mut holder = daemon.hold(
+        &["--lease=2s", "--on-lost", "notify", "x"],
+        "read line; echo $line",
+    );
     daemon.signal(Signal::STOP);
     assert!(holder.errors.find("the lock is lost").is_some());
     let stdin = holder.child.stdin.as_mut().expect("piped");
@@ -437,5 +417,34 @@ async fn command_on_a_free_lock_starts_after_one_round_trip() {
         tokio::spawn(async move { tokio::io::copy(&mut far.stream, &mut near.stream).await });
         let line = tokio::task::spawn_blocking(move || lock.lines.next()).await;
         assert_eq!(line.expect("no panic").as_deref(), Some("started"));
+    }
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn lost_lock_sends_sigterm_then_sigkill_before_server_can_regrant() {
+        let lease = Duration::from_secs(3);
+        let daemon = Daemon::start_with_lease("3s");
+        let script = "trap 'echo told' TERM; echo ready; while :; do sleep 1000; done";
+        let mut holder = daemon.hold(&["x"], script);
+        assert_eq!(holder.lines.next().as_deref(), Some("ready"));
+        let silent = Instant::now();
+        daemon.signal(Signal::STOP);
+        assert_eq!(holder.lines.next().as_deref(), Some("told"));
+        let told = silent.elapsed();
+        // `rmctl` prints this message after it has sent the signal.
+        assert!(holder.errors.find("killing the command").is_some());
+        let killed = silent.elapsed();
+        assert_eq!(holder.lines.next(), None);
+        assert_eq!(holder.end().code(), Some(113));
+        // Before it regrants the lock, the server waits a full lease from the last renewal that it
+        // answered, plus a margin for clock drift.
+        assert!(killed < lease.mul_f64(1.02), "killed after {killed:?}");
+        assert!(
+            told < killed,
+            "SIGTERM after {told:?}, SIGKILL after {killed:?}"
+        );
     }
 }

@@ -9,7 +9,7 @@ use rm_test_support::proxy::Proxy;
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
-const FLAGS: [&str; 4] = ["--name", "locks", "--lease", "300s"];
+const FLAGS: [&str; 4] = ["--name", "locks", "--lease", "10m"];
 
 #[test]
 fn doctor_fails_for_two_servers_behind_one_proxy() {

@@ -79,22 +79,10 @@ fn nonblock_with_a_wait_does_not_wait_for_a_holder() {
 }
 
 #[test]
-fn nonblock_with_a_wait_outlasts_a_grace_period() {
-    let mut server = Daemon::start_with_lease("3s");
-    let holder = start(&server.address, "hold h");
-    assert!(holder.lines.find("held").is_some());
-    holder.signal(Signal::STOP);
-    server.kill_and_start_again("3s");
-
-    let mut job = start(&server.address, "lock -n -w 600 x -- true");
-    assert_eq!(job.end().code(), Some(0));
-}
-
-#[test]
 fn nonblock_with_a_wait_outlasts_the_lease_of_an_unresponsive_client() {
     for signal in [Signal::KILL, Signal::STOP] {
-        let server = Daemon::start_with_lease("4s");
-        let holder = start(&server.address, "hold x");
+        let server = Daemon::start();
+        let holder = start(&server.address, "hold --lease 4s x");
         assert!(holder.lines.find("held").is_some());
         holder.signal(signal);
 
@@ -105,29 +93,15 @@ fn nonblock_with_a_wait_outlasts_the_lease_of_an_unresponsive_client() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn nonblock_with_a_wait_recognizes_an_unresponsive_client_over_a_slow_link() {
-    let server = Daemon::start_with_lease("8s");
+    let server = Daemon::start();
     let link = Proxy::to(&server.address).await;
     link.set_delays(Duration::from_millis(70), Duration::from_millis(70));
-    let holder = start(&server.address, "hold x");
+    let holder = start(&server.address, "hold --lease 8s x");
     assert!(holder.lines.find("held").is_some());
     holder.signal(Signal::STOP);
 
     let mut job = start(&link.endpoint, "lock -n -w 600 x -- true");
     assert_eq!(job.end().code(), Some(0));
-}
-
-#[test]
-fn timeouts_of_dead_endpoints_do_not_add_up() {
-    let server = Daemon::start();
-    let dead = [(); 8].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
-    let address = |listener: &TcpListener| listener.local_addr().expect("bound").to_string();
-    let mut endpoints: Vec<_> = dead.iter().map(address).collect();
-    endpoints.push(server.address.clone());
-
-    // Each attempt times out after 3 s.
-    let started = Instant::now();
-    assert!(start(&endpoints.join(","), "members").end().success());
-    assert!(started.elapsed() < Duration::from_secs(20));
 }
 
 #[test]
@@ -163,8 +137,8 @@ fn wrong_object_server_is_not_waited_for() {
 
 /// Checks that a free lock is unavailable, directly and through an agent, after `signal`.
 fn assert_unavailable_after(signal: Signal) {
-    let server = Daemon::start_with_lease("1h");
-    let agent = Agent::of(&server, "1h");
+    let server = Daemon::start();
+    let agent = Agent::of(&server);
     let output = agent.run(&["lock", "first", "--", "true"]);
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
     server.signal(signal);
@@ -200,20 +174,20 @@ fn lock_of_a_paused_server_is_not_busy() {
 
 #[test]
 fn lock_is_not_busy_during_a_grace_period() {
-    let mut server = Daemon::start_with_lease("1h");
+    let mut server = Daemon::start();
     // A counter that is known to be new needs no grace period.
     assert_eq!(code(&server.run(&["counter", "c", "--add", "1"])), Some(0));
     let holder = start(&server.address, "hold h");
     assert!(holder.lines.find("held").is_some());
     holder.signal(Signal::STOP);
-    server.kill_and_start_again("1h");
-    assert_unavailable(&server, &Agent::of(&server, "1h"));
+    server.kill_and_start_again();
+    assert_unavailable(&server, &Agent::of(&server));
 }
 
 #[test]
 fn hold_reports_a_release_that_the_server_has_not_confirmed() {
     for is_paused in [false, true] {
-        let daemon = Daemon::start_with_lease("5m");
+        let daemon = Daemon::start();
         let mut holder = start(&daemon.address, "hold x");
         holder.lines.find("held").expect("the lock is free");
         if is_paused {
@@ -246,4 +220,34 @@ fn op_end_does_not_call_an_operation_unlisted_while_a_journal_is_unreadable() {
     let mut end = start(&socket_in(&one), &format!("op end {id} --force --reason r"));
     assert!(end.errors.find("may still list").is_some());
     assert_eq!(end.end().code(), Some(75));
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn nonblock_with_a_wait_outlasts_a_grace_period() {
+        let mut server = Daemon::start_with_lease("3s");
+        let holder = start(&server.address, "hold h");
+        assert!(holder.lines.find("held").is_some());
+        holder.signal(Signal::STOP);
+        server.kill_and_start_again_with(&["--lease", "3s"]);
+
+        let mut job = start(&server.address, "lock -n -w 600 x -- true");
+        assert_eq!(job.end().code(), Some(0));
+    }
+
+    #[test]
+    fn timeouts_of_dead_endpoints_do_not_add_up() {
+        let server = Daemon::start();
+        let dead = [(); 8].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+        let address = |listener: &TcpListener| listener.local_addr().expect("bound").to_string();
+        let mut endpoints: Vec<_> = dead.iter().map(address).collect();
+        endpoints.push(server.address.clone());
+
+        // Each attempt times out after 3 s.
+        let started = Instant::now();
+        assert!(start(&endpoints.join(","), "members").end().success());
+        assert!(started.elapsed() < Duration::from_secs(20));
+    }
 }

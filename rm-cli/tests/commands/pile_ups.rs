@@ -11,9 +11,6 @@ use rm_test_support::wait::wait_until;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-/// A lease that outlasts every test.
-const LEASE: &str = "5m";
-
 /// A server with the agents `host-a` and `host-b`.
 struct Site {
     server: Daemon,
@@ -23,8 +20,8 @@ struct Site {
 
 impl Site {
     fn start() -> Self {
-        let server = Daemon::start_with_lease(LEASE);
-        let agent = |name| Agent::with(&server, LEASE, &["--name", name]);
+        let server = Daemon::start();
+        let agent = |name| Agent::with(&server, &["--name", name]);
         Self {
             agents: ["host-a", "host-b"].map(agent),
             server,

@@ -86,7 +86,7 @@ fn release_calls_a_path_free_only_if_no_lock_covers_it() {
 
 #[test]
 fn paused_holder_blocks_cooperative_release_but_not_release_now() {
-    let daemon = Daemon::start_with_lease("1m");
+    let daemon = Daemon::start();
     let mut holder = daemon.hold(&["x"], TELL);
     let old = fence(&holder);
     holder.signal(Signal::STOP);
@@ -97,8 +97,8 @@ fn paused_holder_blocks_cooperative_release_but_not_release_now() {
     assert_eq!(told["free"], false);
     let left = told["loans"][0]["believed_ms"].as_u64().expect("a number");
     assert!(
-        (1..=62_000).contains(&left),
-        "{left} ms left of a one-minute lease"
+        (1..=620_000).contains(&left),
+        "{left} ms left of a ten-minute lease"
     );
     let busy = daemon.run(&["lock", "-n", "x", "--", "true"]);
     assert_eq!(code(&busy), Some(1), "the lock should still be held");
@@ -136,7 +136,7 @@ fn release_revokes_all_readers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn outstanding_loan_is_reported_even_if_some_loans_are_omitted() {
-    let daemon = Daemon::start_with_lease("5m");
+    let daemon = Daemon::start();
     let mut idle_readers = Vec::new();
     for number in 0..RELEASED_MAX {
         let client = connect_with(&daemon.address, &format!("idle-{number}"), long_cache).await;
@@ -163,10 +163,10 @@ fn releasing_a_free_lock_reports_nothing_revoked() {
 
 #[test]
 fn lock_of_a_holder_that_a_restarted_server_does_not_know_is_not_reported_as_free() {
-    let mut daemon = Daemon::start_with_lease("5m");
+    let mut daemon = Daemon::start();
     let holder = daemon.hold(&["x"], "read line");
     holder.signal(Signal::STOP);
-    daemon.kill_and_start_again("5m");
+    daemon.kill_and_start_again();
 
     let output = daemon.run(&["release", "--force", "--reason", "r", "x"]);
     assert_eq!(code(&output), Some(75), "{}", stdout(&output));
@@ -228,7 +228,7 @@ fn relay_forwards_release_to_the_root() {
 
 #[test]
 fn standalone_server_is_its_only_member() {
-    let daemon = Daemon::start_with(&["--name", "solo", "--lease", "7s"]);
+    let daemon = Daemon::start_with(&["--name", "solo", "--lease", "7m"]);
     let view = &objects(&daemon.run(&["--json", "members"]))[0];
     assert_eq!(view["members"].as_array().expect("a list").len(), 1);
     assert_eq!(view["members"][0]["name"], "solo");
@@ -237,7 +237,7 @@ fn standalone_server_is_its_only_member() {
         (&view["role"], &view["standing"]),
         (&"standalone".into(), &"active".into())
     );
-    assert_eq!(view["lease_ms"], 7_000);
+    assert_eq!(view["lease_ms"], 420_000);
     assert_eq!(view["good_for_ms"], Value::Null);
     let text = stdout(&daemon.run(&["members"]));
     assert!(text.contains("solo is active"), "{text}");

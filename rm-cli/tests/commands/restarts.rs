@@ -13,7 +13,7 @@ const LEASE: &str = "5m";
 
 #[test]
 fn wait_and_watch_survive_a_restart() {
-    let mut daemon = Daemon::start_with_lease(LEASE);
+    let mut daemon = Daemon::start();
     let runtime = Runtime::new().expect("a runtime");
     let proxy = runtime.block_on(Proxy::to(&daemon.address));
     let start = |args: &[&str]| {
@@ -39,7 +39,7 @@ fn wait_and_watch_survive_a_restart() {
 
     daemon.child.kill_and_wait();
     watch.lines.find(r#""state":"unknown""#).expect("a line");
-    daemon.kill_and_start_again(LEASE);
+    daemon.kill_and_start_again();
     proxy.lead_to(&daemon.address);
     watch.lines.find(r#""state":"held""#).expect("a line");
 
@@ -51,7 +51,7 @@ fn wait_and_watch_survive_a_restart() {
 #[test]
 fn doctor_fails_behind_an_agent_whose_server_grants_nothing() {
     let server = Daemon::start_with(&["--wait-if-empty", "--lease", LEASE]);
-    let agent = Agent::of(&server, LEASE);
+    let agent = Agent::of(&server);
     let output = agent.run(&["--json", "doctor", "--watch", "0"]);
     assert_eq!(code(&output), Some(1), "{}", stdout(&output));
     assert!(objects(&output).iter().any(|it| it["check"] == "grace"));
@@ -59,7 +59,7 @@ fn doctor_fails_behind_an_agent_whose_server_grants_nothing() {
 
 #[test]
 fn release_now_names_the_ancestors_that_a_dead_holder_still_blocks() {
-    let daemon = Daemon::start_with_lease(LEASE);
+    let daemon = Daemon::start();
     let holder = daemon.hold(&["--type=path", "srv/acme/db"], "read line");
     holder.signal(Signal::STOP);
 

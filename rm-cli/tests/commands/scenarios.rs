@@ -15,6 +15,7 @@ use rm_core::runtime::Handle;
 use rm_net::Node;
 use rm_rwlock::{RwCredit, RwLockType};
 use rm_test_support::cli::{objects, rmctl};
+use rm_test_support::net::LONG_LEASE;
 use rm_test_support::process::{Running, code, finish, stderr};
 use rm_test_support::wait::wait_until;
 use serde_json::Value;
@@ -35,7 +36,7 @@ struct Server {
 impl Server {
     fn start() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        Self::start_on(dir, Duration::from_secs(15))
+        Self::start_on(dir, LONG_LEASE)
     }
 
     fn start_on(dir: TempDir, lease: Duration) -> Self {
@@ -303,22 +304,26 @@ fn reader_waits_behind_waiting_writer_of_another_process() {
     server.end();
 }
 
-/// Guards against known bug K14: a restarted server must not lend credit that an old lease still
-/// covers.
-#[test]
-fn restarted_server_treats_all_credit_as_lent_until_old_leases_expire() {
-    let lease = Duration::from_secs(1);
-    let former = Server::start_on(tempfile::tempdir().expect("a directory"), lease);
-    let mut holder = former.writer("former");
-    let former_fence = holder.held();
-    let report = former.runtime.block_on(former.node.stop());
-    assert!(!report.is_clean && report.loans == 1);
-    let server = Server::start_on(former.dir, lease);
-    server.assert_one_has_all();
-    let writer = server.writer("new");
-    assert!(writer.held() > former_fence);
-    assert!(holder.0.lines.find("lost").is_some());
-    assert_eq!(holder.0.end().code(), Some(113));
-    writer.release();
-    server.end();
+mod timed {
+    use super::*;
+
+    /// Guards against known bug K14: a restarted server must not lend credit that an old lease
+    /// still covers.
+    #[test]
+    fn restarted_server_treats_all_credit_as_lent_until_old_leases_expire() {
+        let lease = Duration::from_secs(1);
+        let former = Server::start_on(tempfile::tempdir().expect("a directory"), lease);
+        let mut holder = former.writer("former");
+        let former_fence = holder.held();
+        let report = former.runtime.block_on(former.node.stop());
+        assert!(!report.is_clean && report.loans == 1);
+        let server = Server::start_on(former.dir, lease);
+        server.assert_one_has_all();
+        let writer = server.writer("new");
+        assert!(writer.held() > former_fence);
+        assert!(holder.0.lines.find("lost").is_some());
+        assert_eq!(holder.0.end().code(), Some(113));
+        writer.release();
+        server.end();
+    }
 }

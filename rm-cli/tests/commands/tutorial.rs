@@ -109,47 +109,51 @@ fn token(line: &str) -> u64 {
     word.parse().expect("a token")
 }
 
-#[test]
-fn first_lock_tutorial_works_as_written() {
-    let steps = steps();
-    let [serve, run_once, hold, nonblock, wait, why, kill] = steps[..] else {
-        panic!("the tutorial's steps have changed: {steps:#?}");
-    };
-    let dir = tempfile::tempdir().expect("a directory");
-    let mut terminals = Terminals {
-        dir: dir.path(),
-        address: String::new(),
-    };
+mod timed {
+    use super::*;
 
-    let mut server = terminals.start(serve);
-    let line = server.lines.next().expect("rmd starts");
-    serve.check(&line);
-    let address = line.split([' ', ',']).find(|it| it.starts_with("127."));
-    terminals.address = address.expect("rmd prints its address").to_owned();
+    #[test]
+    fn first_lock_tutorial_works_as_written() {
+        let steps = steps();
+        let [serve, run_once, hold, nonblock, wait, why, kill] = steps[..] else {
+            panic!("the tutorial's steps have changed: {steps:#?}");
+        };
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut terminals = Terminals {
+            dir: dir.path(),
+            address: String::new(),
+        };
 
-    run_once.check(&terminals.run(run_once, 0));
+        let mut server = terminals.start(serve);
+        let line = server.lines.next().expect("rmd starts");
+        serve.check(&line);
+        let address = line.split([' ', ',']).find(|it| it.starts_with("127."));
+        terminals.address = address.expect("rmd prints its address").to_owned();
 
-    let holder = terminals.start(hold);
-    let backup = holder.lines.next().expect("the backup starts");
-    hold.check(&backup);
-    assert_eq!(terminals.run(nonblock, 1), "");
+        run_once.check(&terminals.run(run_once, 0));
 
-    // Repeat the query until the waiter's request has reached the server.
-    let mut waiter = terminals.start(wait);
-    let start = Instant::now();
-    let mut explanation = terminals.run(why, 0);
-    while !why.matches(&explanation) && start.elapsed() < TIMEOUT {
-        explanation = terminals.run(why, 0);
+        let holder = terminals.start(hold);
+        let backup = holder.lines.next().expect("the backup starts");
+        hold.check(&backup);
+        assert_eq!(terminals.run(nonblock, 1), "");
+
+        // Repeat the query until the waiter's request has reached the server.
+        let mut waiter = terminals.start(wait);
+        let start = Instant::now();
+        let mut explanation = terminals.run(why, 0);
+        while !why.matches(&explanation) && start.elapsed() < TIMEOUT {
+            explanation = terminals.run(why, 0);
+        }
+        why.check(&explanation);
+
+        // The output that is quoted after `kill` appears in the waiter's terminal.
+        terminals.run(kill, 0);
+        let report = waiter.lines.next().expect("the report runs");
+        kill.check(&report);
+        assert!(token(&report) > token(&backup));
+        assert!(waiter.end().success());
+
+        server.signal(Signal::INT);
+        assert!(server.end().success());
     }
-    why.check(&explanation);
-
-    // The output that is quoted after `kill` appears in the waiter's terminal.
-    terminals.run(kill, 0);
-    let report = waiter.lines.next().expect("the report runs");
-    kill.check(&report);
-    assert!(token(&report) > token(&backup));
-    assert!(waiter.end().success());
-
-    server.signal(Signal::INT);
-    assert!(server.end().success());
 }

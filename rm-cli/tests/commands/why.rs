@@ -135,7 +135,7 @@ fn holder_below_relay_is_shown_with_its_route_from_any_server() {
 
 #[test]
 fn unresponsive_holder_does_not_hide_other_holders_below_its_relay() {
-    let root = Daemon::start_with_lease("1m");
+    let root = Daemon::start();
     let rack = Daemon::start_with(&["--creditor", &root.address, "--name", "rack"]);
     let silent = rack.hold(&["-s", "--label", "silent", "x"], "read line");
     let _deep = rack.hold(&["-s", "--label", "deep", "x"], "read line");
@@ -154,7 +154,7 @@ fn unresponsive_holder_does_not_hide_other_holders_below_its_relay() {
 
 #[test]
 fn why_reports_paused_holder_as_unresponsive_not_unreachable() {
-    let daemon = Daemon::start_with_lease("1m");
+    let daemon = Daemon::start();
     let holder = daemon.hold(&["x"], "read line");
     holder.signal(Signal::STOP);
     let _waits = asks(&daemon, &["x"]);
@@ -258,10 +258,10 @@ fn watch_reports_each_change_and_honors_until() {
 
 #[test]
 fn recently_started_server_does_not_report_lock_as_free() {
-    let mut daemon = Daemon::start_with_lease("1m");
+    let mut daemon = Daemon::start();
     let holder = daemon.hold(&["x"], "read line");
     holder.signal(Signal::STOP);
-    daemon.kill_and_start_again("1m");
+    daemon.kill_and_start_again();
     let late = daemon.run(&["wait", "-w", "0.1", "-E", "42", "x"]);
     assert_eq!(code(&late), Some(75), "{}", stdout(&late));
     assert!(stderr(&late).contains("just started"), "{}", stderr(&late));
@@ -277,12 +277,12 @@ fn recently_started_server_does_not_report_lock_as_free() {
 
 #[test]
 fn restarted_server_names_the_client_that_it_waits_for() {
-    let mut daemon = Daemon::start_with_lease("5m");
+    let mut daemon = Daemon::start();
     let holder = daemon.hold(&["x"], "read line");
     let shown = daemon.until_object(&["--json", "why", "x"], |told| count(&told["holders"]) == 1);
     let client = shown["holders"][0]["node"].as_str().expect("a name");
     holder.signal(Signal::STOP);
-    daemon.kill_and_start_again("5m");
+    daemon.kill_and_start_again();
 
     let is_awaited = |output: &Output| stderr(output).contains("not claimed their locks");
     let status = daemon.until_output(&["status"], is_awaited);
@@ -347,8 +347,8 @@ fn nodes_with_the_same_name_are_told_apart() {
 #[test]
 fn relays_with_the_same_name_keep_their_own_clients() {
     let daemon = Daemon::start();
-    let agents = [(); 2]
-        .map(|()| rm_test_support::cli::agent::Agent::with(&daemon, "5s", &["--name", "twin"]));
+    let agents =
+        [(); 2].map(|()| rm_test_support::cli::agent::Agent::with(&daemon, &["--name", "twin"]));
     let _holders = agents.each_ref().map(|agent| {
         let lock = ["lock", "-s", "x", "--", "sh", "-c", "echo in; exec cat"];
         let holder = Running::start(agent.rmctl(&lock));

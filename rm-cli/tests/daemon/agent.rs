@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use rm_test_support::cli::agent::{Agent, agent};
-use rm_test_support::cli::{Daemon, RMD, rmctl};
+use rm_test_support::cli::{Daemon, LONG_LEASE, RMD, rmctl};
 use rm_test_support::process::{
     Lines, Listening, Running, TIMEOUT, code, finish, program, send, stderr, stdout,
 };
@@ -12,8 +12,8 @@ use rustix::process::Signal;
 
 #[test]
 fn commands_find_the_agent_and_use_its_cache_while_server_is_unresponsive() {
-    let server = Daemon::start_with_lease("60s");
-    let agent = Agent::of(&server, "60s");
+    let server = Daemon::start();
+    let agent = Agent::of(&server);
     for _ in 0..2 {
         let output = agent.run(&["lock", "-s", "x", "--", "true"]);
         assert_eq!(code(&output), Some(0), "{}", stderr(&output));
@@ -29,7 +29,7 @@ fn commands_find_the_agent_and_use_its_cache_while_server_is_unresponsive() {
 #[test]
 fn two_agents_exclude_each_other() {
     let server = Daemon::start();
-    let (left, right) = (Agent::of(&server, "15s"), Agent::of(&server, "15s"));
+    let (left, right) = (Agent::of(&server), Agent::of(&server));
     let held = left.rmctl(&["lock", "x", "--", "sh", "-c", "echo in; read line"]);
     let mut held = Running::start(held);
     assert_eq!(held.lines.next().as_deref(), Some("in"));
@@ -45,7 +45,7 @@ fn two_agents_exclude_each_other() {
 #[test]
 fn objects_are_found_at_the_server_behind_the_agent() {
     let server = Daemon::start_with(&["--name", "n1", "--objects"]);
-    let agent = Agent::of(&server, "15s");
+    let agent = Agent::of(&server);
     let output = agent.run(&["txn", "put", "n1:x=1"]);
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
 }
@@ -53,30 +53,13 @@ fn objects_are_found_at_the_server_behind_the_agent() {
 #[test]
 fn explicit_endpoint_overrides_the_agent() {
     let server = Daemon::start();
-    let agent = Agent::of(&server, "15s");
+    let agent = Agent::of(&server);
     let mut command = agent.rmctl(&["lock", "-w", "0.2", "x", "--", "true"]);
     // Nothing listens on this path.
     command.env("RM_ENDPOINTS", "unix:/nowhere/agent.sock");
     let output = finish(command);
     assert_eq!(code(&output), Some(75));
     assert!(stderr(&output).contains("/nowhere"), "{}", stderr(&output));
-}
-
-#[test]
-fn agent_crash_loses_held_locks_and_restarted_agent_serves_again() {
-    let server = Daemon::start_with_lease("2s");
-    let mut agent = Agent::of(&server, "2s");
-    let held = agent.rmctl(&["lock", "x", "--", "sh", "-c", "echo in; exec sleep 1000"]);
-    let mut held = Running::start(held);
-    assert_eq!(held.lines.next().as_deref(), Some("in"));
-    agent.kill();
-    assert_eq!(held.end().code(), Some(113));
-    // The socket file still exists, but nothing listens on it.
-    let output = agent.run(&["lock", "-w", "0.2", "x", "--", "true"]);
-    assert_eq!(code(&output), Some(75), "{}", stderr(&output));
-    agent.start_again(&server, "2s", &[]);
-    let output = agent.run(&["lock", "-w", "30", "x", "--", "true"]);
-    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
 }
 
 #[test]
@@ -101,7 +84,7 @@ fn agent_rejects_missing_creditor_and_itself_as_creditor() {
 fn agent_socket_is_private_and_removed_on_exit() {
     use std::os::unix::fs::PermissionsExt as _;
     let server = Daemon::start();
-    let mut agent = Agent::of(&server, "15s");
+    let mut agent = Agent::of(&server);
     let path = agent.runtime_dir.path().join("rm/agent.sock");
     assert_eq!(agent.address, format!("unix:{}", path.display()));
     let mode = path
@@ -117,7 +100,7 @@ fn agent_socket_is_private_and_removed_on_exit() {
 
 /// Starts a job that holds `x` until its input ends, and then stops the agent with SIGTERM.
 fn stop_under_job(server: &Daemon, lease: &str) -> (Agent, Running) {
-    let mut agent = Agent::with(server, lease, &["--drain-timeout", "0"]);
+    let mut agent = Agent::with(server, &["--lease", lease, "--drain-timeout", "0"]);
     let job = Running::start(agent.rmctl(&["lock", "x", "--", "sh", "-c", "echo in; cat"]));
     assert_eq!(job.lines.next().as_deref(), Some("in"));
     assert_eq!(code(&agent.run(&["lock", "cached", "--", "true"])), Some(0));
@@ -127,42 +110,11 @@ fn stop_under_job(server: &Daemon, lease: &str) -> (Agent, Running) {
 }
 
 #[test]
-fn a_job_keeps_its_lock_when_the_agent_restarts() {
-    let server = Daemon::start_with_lease("4s");
-    let (mut agent, mut job) = stop_under_job(&server, "4s");
-    agent.start_again(&server, "4s", &[]);
-    let outlasts_lease = server.run(&["lock", "-w", "5", "x", "--", "true"]);
-    assert_eq!(code(&outlasts_lease), Some(1));
-    assert_eq!(
-        code(&agent.run(&["lock", "-n", "x", "--", "true"])),
-        Some(1)
-    );
-    job.close_stdin();
-    assert_eq!(job.end().code(), Some(0));
-    assert_eq!(
-        code(&server.run(&["lock", "-w", "3", "x", "--", "true"])),
-        Some(0)
-    );
-}
-
-#[test]
 fn a_stopped_agent_leaves_only_held_locks_to_its_successor() {
-    let server = Daemon::start_with_lease("600s");
-    let _stopped = stop_under_job(&server, "600s");
+    let server = Daemon::start();
+    let _stopped = stop_under_job(&server, LONG_LEASE);
     let output = server.run(&["lock", "-n", "cached", "--", "true"]);
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
-}
-
-#[test]
-fn a_copy_of_the_saved_sessions_is_not_continued() {
-    let server = Daemon::start_with_lease("3s");
-    let (mut agent, mut job) = stop_under_job(&server, "3s");
-    let saved = agent.runtime_dir.path().join("rm/agent.sock.handover");
-    let copy = saved.with_extension("copy");
-    std::fs::copy(&saved, &copy).expect("copied");
-    std::fs::rename(&copy, &saved).expect("replaced");
-    agent.start_again(&server, "3s", &[]);
-    assert_eq!(job.end().code(), Some(113));
 }
 
 #[test]
@@ -173,14 +125,16 @@ fn the_server_logs_the_locks_of_an_expired_lease() {
         "--listen",
         "127.0.0.1:0",
         "--lease",
-        "2s",
+        LONG_LEASE,
         "--json",
         "--data-dir",
     ]);
     server.arg(dir.path()).stderr(Stdio::piped());
     let mut server = Listening::start(&mut server).expect("the server starts");
     let log = Lines::of(server.child.stderr.take().expect("piped"));
-    let holder = Running::start(rmctl(&["--endpoints", &server.address, "hold", "nightly"]));
+    let mut holder = rmctl(&["--endpoints", &server.address]);
+    holder.args(["hold", "--lease=2s", "nightly"]);
+    let holder = Running::start(holder);
     holder.lines.next().expect("the lock is held");
     holder.signal(Signal::KILL);
     let event = log.find("lease has expired").expect("logged");
@@ -197,8 +151,8 @@ fn wait_for_waiter(server: &Daemon) {
 
 #[test]
 fn a_request_keeps_waiting_when_its_agent_crashes_and_restarts() {
-    let server = Daemon::start_with_lease("600s");
-    let mut agent = Agent::of(&server, "600s");
+    let server = Daemon::start();
+    let mut agent = Agent::of(&server);
     let _holder = server.hold(&["x"], "cat");
     let waiter = [
         "lock",
@@ -213,7 +167,7 @@ fn a_request_keeps_waiting_when_its_agent_crashes_and_restarts() {
     let mut waiter = Running::start(agent.rmctl(&waiter));
     wait_for_waiter(&server);
     agent.kill();
-    agent.start_again(&server, "600s", &[]);
+    agent.start_again(&server, &[]);
     assert_eq!(
         waiter.end().code(),
         Some(1),
@@ -221,17 +175,69 @@ fn a_request_keeps_waiting_when_its_agent_crashes_and_restarts() {
     );
 }
 
-#[test]
-fn a_signal_ends_the_wait_although_the_agent_is_dead() {
-    let server = Daemon::start_with_lease("600s");
-    let mut agent = Agent::of(&server, "600s");
-    let _holder = server.hold(&["x"], "cat");
-    let mut waiter =
-        Running::start(agent.rmctl(&["lock", "--label", "the-waiter", "x", "--", "true"]));
-    wait_for_waiter(&server);
-    agent.kill();
-    let signaled = Instant::now();
-    waiter.signal(Signal::TERM);
-    assert_eq!(waiter.end().code(), Some(143));
-    assert!(signaled.elapsed() < Duration::from_secs(5));
+mod timed {
+    use super::*;
+
+    #[test]
+    fn agent_crash_loses_held_locks_and_restarted_agent_serves_again() {
+        let server = Daemon::start_with_lease("2s");
+        let mut agent = Agent::with(&server, &["--lease=2s"]);
+        let held = agent.rmctl(&["lock", "x", "--", "sh", "-c", "echo in; exec sleep 1000"]);
+        let mut held = Running::start(held);
+        assert_eq!(held.lines.next().as_deref(), Some("in"));
+        agent.kill();
+        assert_eq!(held.end().code(), Some(113));
+        // The socket file still exists, but nothing listens on it.
+        let output = agent.run(&["lock", "-w", "0.2", "x", "--", "true"]);
+        assert_eq!(code(&output), Some(75), "{}", stderr(&output));
+        agent.start_again(&server, &["--lease=2s"]);
+        let output = agent.run(&["lock", "-w", "30", "x", "--", "true"]);
+        assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+    }
+
+    #[test]
+    fn a_job_keeps_its_lock_when_the_agent_restarts() {
+        let server = Daemon::start_with_lease("4s");
+        let (mut agent, mut job) = stop_under_job(&server, "4s");
+        agent.start_again(&server, &["--lease=4s"]);
+        let outlasts_lease = server.run(&["lock", "-w", "5", "x", "--", "true"]);
+        assert_eq!(code(&outlasts_lease), Some(1));
+        assert_eq!(
+            code(&agent.run(&["lock", "-n", "x", "--", "true"])),
+            Some(1)
+        );
+        job.close_stdin();
+        assert_eq!(job.end().code(), Some(0));
+        assert_eq!(
+            code(&server.run(&["lock", "-w", "3", "x", "--", "true"])),
+            Some(0)
+        );
+    }
+
+    #[test]
+    fn a_copy_of_the_saved_sessions_is_not_continued() {
+        let server = Daemon::start_with_lease("3s");
+        let (mut agent, mut job) = stop_under_job(&server, "3s");
+        let saved = agent.runtime_dir.path().join("rm/agent.sock.handover");
+        let copy = saved.with_extension("copy");
+        std::fs::copy(&saved, &copy).expect("copied");
+        std::fs::rename(&copy, &saved).expect("replaced");
+        agent.start_again(&server, &["--lease=3s"]);
+        assert_eq!(job.end().code(), Some(113));
+    }
+
+    #[test]
+    fn a_signal_ends_the_wait_although_the_agent_is_dead() {
+        let server = Daemon::start();
+        let mut agent = Agent::of(&server);
+        let _holder = server.hold(&["x"], "cat");
+        let mut waiter =
+            Running::start(agent.rmctl(&["lock", "--label", "the-waiter", "x", "--", "true"]));
+        wait_for_waiter(&server);
+        agent.kill();
+        let signaled = Instant::now();
+        waiter.signal(Signal::TERM);
+        assert_eq!(waiter.end().code(), Some(143));
+        assert!(signaled.elapsed() < Duration::from_secs(5));
+    }
 }

@@ -233,7 +233,7 @@ fn rmctl_as_pid_1_reaps_orphans() {
     }
     let server = Daemon::start();
     // A zombie can be signaled until it is reaped.
-    let script = "orphan=$(sleep 100 >&- & echo $!); while kill $orphan; do sleep 0.01; done";
+    let script = "orphan=$(sleep 600 >&- & echo $!); while kill $orphan; do sleep 0.01; done";
     for args in [
         &["lock", "a"][..],
         &["op", "run", "--exclusive", "a", "work"],

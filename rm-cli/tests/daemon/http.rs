@@ -142,7 +142,7 @@ fn resource_list_paginates_and_accepts_binary_names() {
 
 #[test]
 fn metrics_use_the_prometheus_text_format() {
-    let (daemon, page) = http::daemon(&["--lease", "9s"]);
+    let (daemon, page) = http::daemon(&["--lease", "9m"]);
     let _holder = daemon.hold(&["a"], "sleep 600");
     let answer = get(&page, "/metrics");
     assert!(
@@ -167,7 +167,7 @@ fn metrics_use_the_prometheus_text_format() {
         );
     }
     for line in [
-        "rmd_lease_seconds 9",
+        "rmd_lease_seconds 540",
         "rmd_ready 1",
         "rm_loans{type=\"rw-lock\"} 1",
         "rmd_standing{standing=\"active\"} 1",
@@ -182,10 +182,10 @@ fn metrics_use_the_prometheus_text_format() {
 
 #[test]
 fn server_is_live_but_not_ready_during_grace_period() {
-    let (mut daemon, page) = http::daemon(&["--lease", "60s"]);
+    let (mut daemon, page) = http::daemon(&[]);
     assert_eq!(get(&page, "/readyz").status, 200);
     let _holder = daemon.hold(&["a"], "sleep 600");
-    daemon.kill_and_start_again_with(&["--lease", "60s", "--http", "127.0.0.1:0"]);
+    daemon.kill_and_start_again_with(&["--http", "127.0.0.1:0"]);
     let page = http::page(&daemon);
     let answer = get(&page, "/readyz");
     assert_eq!(answer.status, 503);

@@ -34,9 +34,9 @@ fn until_metric(page: &str, metric: &str, wanted: f64) {
 
 #[test]
 fn crashed_holder_counts_as_lost_lease_but_clean_release_does_not() {
-    let (daemon, page) = http::daemon(&["--lease", "1s"]);
+    let (daemon, page) = http::daemon(&[]);
     assert_eq!(code(&daemon.run(&["lock", "other", "--", "true"])), Some(0));
-    let mut holder = daemon.hold(&["a"], "exec sleep 600");
+    let mut holder = daemon.hold(&["--lease=2s", "a"], "exec sleep 600");
     until_metric(&page, "rmd_leases_lost_total", 0.0);
     holder.child.kill().expect("killed");
     until_metric(&page, "rmd_leases_lost_total", 1.0);

@@ -316,8 +316,7 @@ fn hold_survives_restart(declarations: Option<&str>) -> bool {
     let (server, types, dir) = server(&["--lease", "4s"]);
     let mut agent = Agent::with(
         &server,
-        "4s",
-        &["--drain-timeout=0", "--lock-types", &types],
+        &["--lease=4s", "--drain-timeout=0", "--lock-types", &types],
     );
     let job = Running::start(agent.rmctl(&["lock", "x", "-c", "echo in; cat"]));
     assert_eq!(job.lines.next().as_deref(), Some("in"));
@@ -325,18 +324,25 @@ fn hold_survives_restart(declarations: Option<&str>) -> bool {
     agent.child.signal(Signal::TERM);
     agent.child.wait().expect("it exits");
     let flag = declarations.map(|text| format!("--lock-types={}", file(&dir, "new.toml", text)));
-    agent.start_again(&server, "4s", flag.as_deref().as_slice());
+    agent.start_again(
+        &server,
+        &[&["--lease=4s"], flag.as_deref().as_slice()].concat(),
+    );
 
     code(&server.run(&["lock", "-w", "5", "x", "--", "true"])) == Some(1)
 }
 
-#[test]
-fn agent_keeps_its_holds_when_an_unused_type_is_removed() {
-    assert!(hold_survives_restart(None));
-}
+mod timed {
+    use super::*;
 
-#[test]
-fn agent_keeps_its_holds_when_an_unused_type_changes() {
-    let changed = CHAIN.replace(r#"["C"] }"#, r#"["C", "D"] }"#);
-    assert!(hold_survives_restart(Some(&changed)));
+    #[test]
+    fn agent_keeps_its_holds_when_an_unused_type_is_removed() {
+        assert!(hold_survives_restart(None));
+    }
+
+    #[test]
+    fn agent_keeps_its_holds_when_an_unused_type_changes() {
+        let changed = CHAIN.replace(r#"["C"] }"#, r#"["C", "D"] }"#);
+        assert!(hold_survives_restart(Some(&changed)));
+    }
 }

@@ -196,7 +196,7 @@ fn until_it_grants_nothing(daemon: &Daemon) {
 
 #[test]
 fn stopping_server_waits_for_holders_and_stops_cleanly() {
-    let daemon = Daemon::start_with(&["--drain-timeout", "1m"]);
+    let daemon = Daemon::start_with(&["--drain-timeout", "1h"]);
     let mut holder = daemon.hold(&["x"], "read line");
     daemon.signal(Signal::TERM);
     // The server stops granting locks while the holder is still running, which shows that it is
@@ -269,10 +269,10 @@ fn a_second_signal_stops_the_server_without_waiting() {
 
 #[test]
 fn status_shows_lease_and_counters() {
-    let daemon = Daemon::start_with_lease("7s");
+    let daemon = Daemon::start_with_lease("7m");
     let output = daemon.run(&["--json", "status"]);
     let status = &objects(&output)[0];
-    assert_eq!(status["lease_ms"], 7_000);
+    assert_eq!(status["lease_ms"], 420_000);
     assert_eq!(status["coordinator"], "standalone");
     assert!(status["counters"].is_object());
 }
@@ -447,8 +447,9 @@ fn hold_withdraws_its_request_when_its_input_ends() {
 
 #[test]
 fn hold_reports_a_lost_lock() {
-    let daemon = Daemon::start_with_lease("1s");
-    let mut hold = Running::start(daemon.rmctl(&["hold", "x"]));
+    // Without a connection, `rmctl` may wait for half of the server's lease before it exits.
+    let daemon = Daemon::start_with_lease("15s");
+    let mut hold = Running::start(daemon.rmctl(&["hold", "--lease=2s", "x"]));
     assert!(hold.lines.find("held x").is_some());
     daemon.signal(Signal::STOP);
     assert!(hold.lines.find("lost").is_some());
@@ -457,11 +458,11 @@ fn hold_reports_a_lost_lock() {
 
 #[test]
 fn hold_reports_a_loss_that_precedes_the_release_request() {
-    let daemon = Daemon::start_with_lease("2s");
+    let daemon = Daemon::start();
     // Each process learns at the same time that its lock is lost and that it should release the
     // lock. It could handle either event first.
     let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
-    let mut holders = names.map(|name| Running::start(daemon.rmctl(&["hold", name])));
+    let mut holders = names.map(|name| Running::start(daemon.rmctl(&["hold", "--lease=2s", name])));
     for holder in &holders {
         assert!(holder.lines.find("held").is_some());
         holder.signal(Signal::STOP);
@@ -490,10 +491,10 @@ fn bench_measures_and_leaves_nothing_behind() {
 
 #[test]
 fn show_and_ls_warn_of_unknown_holders_after_a_restart() {
-    let mut daemon = Daemon::start_with_lease("15s");
-    let _holder = daemon.hold(&["kept"], "sleep 60");
+    let mut daemon = Daemon::start();
+    let _holder = daemon.hold(&["kept"], "sleep 600");
     assert_eq!(stderr(&daemon.run(&["show", "kept"])), "");
-    daemon.kill_and_start_again("15s");
+    daemon.kill_and_start_again();
     for query in [&["show", "kept"][..], &["ls"], &["--json", "ls"]] {
         let output = daemon.run(query);
         assert_eq!(code(&output), Some(0));
@@ -514,10 +515,10 @@ fn show_does_not_call_a_lock_free_during_a_recovery() {
 
 #[test]
 fn watching_operator_does_not_delay_locks_after_a_restart() {
-    let mut daemon = Daemon::start_with_lease("1m");
+    let mut daemon = Daemon::start();
     let watcher = Running::start(daemon.rmctl(&["watch", "x"]));
     assert!(watcher.lines.next().is_some());
-    daemon.kill_and_start_again("1m");
+    daemon.kill_and_start_again();
     let output = daemon.run(&["lock", "-w", "20", "x", "--", "true"]);
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use rm_test_support::cli::{Daemon, RMD, rmctl};
+use rm_test_support::cli::{Daemon, LONG_LEASE, RMD, rmctl};
 use rm_test_support::net::connect;
 use rm_test_support::process::{Running, finish, program, stderr, stdout};
 use tempfile::TempDir;
@@ -24,7 +24,8 @@ impl Server {
         let mut command = program(&RMD);
         command.env_remove("RUST_LOG").current_dir(dir.path());
         command.args(["--listen", &address, "--data-dir", "data"]);
-        command.args(["--name", "n1", "--lease", "4s"]).args(flags);
+        command.env("RM_LEASE", LONG_LEASE);
+        command.args(["--name", "n1"]).args(flags);
         let process = Running::start(command);
         process.lines.next().expect("the server is listening");
         Self {
@@ -35,7 +36,7 @@ impl Server {
     }
 
     fn start() -> Self {
-        Self::start_in(tempfile::tempdir().expect("a directory"), &[])
+        Self::start_in(tempfile::tempdir().expect("a directory"), &["--lease=4s"])
     }
 
     /// Kills the server, and starts one that does not admit this user.
@@ -44,57 +45,8 @@ impl Server {
         drop(process);
         let rules = "[[allow]]\nwho = ['unix:uid=54321']\nwhat = ['write']\n";
         fs::write(dir.path().join("rules.toml"), rules).expect("written");
-        Self::start_in(dir, &["--rules", "rules.toml"])
+        Self::start_in(dir, &["--lease=4s", "--rules", "rules.toml"])
     }
-}
-
-#[test]
-fn holder_and_server_report_the_reason() {
-    let server = Server::start();
-    let lock = ["lock", "x", "--", "sh", "-c", "echo in; exec cat"];
-    let mut command = rmctl(&lock);
-    command.env("RM_ENDPOINTS", &server.address);
-    let holder = Running::start(command);
-    holder.lines.next().expect("the lock is held");
-    let server = server.restart_refusing();
-    assert!(holder.errors.find(REASON).is_some());
-    let line = server.process.errors.find("connection refused");
-    assert!(line.expect("a log line").contains(REASON));
-}
-
-#[test]
-fn agent_reports_the_reason_to_its_log_doctor_and_clients() {
-    let server = Server::start();
-    let socket = format!("unix:{}", server.dir.path().join("agent.sock").display());
-    let mut command = program(&RMD);
-    command.args([
-        "--agent",
-        "--log",
-        "info",
-        "--lease",
-        "2s",
-        "--listen",
-        &socket,
-        "--creditor",
-        &server.address,
-    ]);
-    let agent = Running::start(command);
-    agent.lines.next().expect("the agent is listening");
-    let run = |args: &[&str]| finish(rmctl(&[&["--endpoints", &socket], args].concat()));
-    assert!(
-        run(&["lock", "-w", "30", "x", "--", "true"])
-            .status
-            .success()
-    );
-    let _server = server.restart_refusing();
-    assert!(agent.errors.find(REASON).is_some());
-    let report = stdout(&run(&["doctor", "--watch", "0"]));
-    assert!(
-        report.contains("cannot connect") && report.contains(REASON),
-        "{report}"
-    );
-    let is_reported = |_| stderr(&run(&["lock", "-n", "y", "--", "true"])).contains(REASON);
-    assert!((0..50).any(is_reported));
 }
 
 #[test]
@@ -159,5 +111,58 @@ async fn server_logs_the_setting_that_refuses_a_request() {
         let line = server.process.errors.find("refused a request");
         let line = line.expect("a log line");
         assert!(line.contains(&format!(" {setting} (2)")), "{line}");
+    }
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn holder_and_server_report_the_reason() {
+        let server = Server::start();
+        let lock = ["lock", "x", "--", "sh", "-c", "echo in; exec cat"];
+        let mut command = rmctl(&lock);
+        command.env("RM_ENDPOINTS", &server.address);
+        let holder = Running::start(command);
+        holder.lines.next().expect("the lock is held");
+        let server = server.restart_refusing();
+        assert!(holder.errors.find(REASON).is_some());
+        let line = server.process.errors.find("connection refused");
+        assert!(line.expect("a log line").contains(REASON));
+    }
+
+    #[test]
+    fn agent_reports_the_reason_to_its_log_doctor_and_clients() {
+        let server = Server::start();
+        let socket = format!("unix:{}", server.dir.path().join("agent.sock").display());
+        let mut command = program(&RMD);
+        command.args([
+            "--agent",
+            "--log",
+            "info",
+            "--lease",
+            "2s",
+            "--listen",
+            &socket,
+            "--creditor",
+            &server.address,
+        ]);
+        let agent = Running::start(command);
+        agent.lines.next().expect("the agent is listening");
+        let run = |args: &[&str]| finish(rmctl(&[&["--endpoints", &socket], args].concat()));
+        assert!(
+            run(&["lock", "-w", "30", "x", "--", "true"])
+                .status
+                .success()
+        );
+        let _server = server.restart_refusing();
+        assert!(agent.errors.find(REASON).is_some());
+        let report = stdout(&run(&["doctor", "--watch", "0"]));
+        assert!(
+            report.contains("cannot connect") && report.contains(REASON),
+            "{report}"
+        );
+        let is_reported = |_| stderr(&run(&["lock", "-n", "y", "--", "true"])).contains(REASON);
+        assert!((0..50).any(is_reported));
     }
 }

@@ -73,7 +73,7 @@ fn daemon_and_agent(pki: &Pki) -> (Daemon, Agent) {
         ("key", "client.key"),
     ];
     let flags = files.map(|(flag, file)| format!("--tls-{flag}={}", pki.path(file).display()));
-    let agent = Agent::with(&daemon, "15s", &flags.each_ref().map(String::as_str));
+    let agent = Agent::with(&daemon, &flags.each_ref().map(String::as_str));
     (daemon, agent)
 }
 

@@ -23,13 +23,13 @@ fn run_on(case: &str, one: &Agent, other: &Agent) {
 }
 
 fn run(case: &str) {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     run_on(case, &host(&server), &host(&server));
 }
 
 /// Runs one case of `interruptions.c`.
 fn run_interruption(case: &str) {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     let dir = tempfile::tempdir().expect("a directory");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/libdlm/interruptions.c");
@@ -91,7 +91,7 @@ fn process_that_opted_in_cannot_wait_for_its_own_lock() {
 
 #[test]
 fn open_fails_when_the_agent_has_no_descriptors_left() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     let few = Rlimit {
         current: Some(64),
@@ -104,7 +104,7 @@ fn open_fails_when_the_agent_has_no_descriptors_left() {
 
 #[test]
 fn adopted_lock_shows_its_new_owner() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     drop(Program::holding(&host, PERSISTENT));
     let mut adopter = Program::join(&host);
@@ -117,7 +117,7 @@ fn adopted_lock_shows_its_new_owner() {
 
 #[test]
 fn queued_conversion_is_shown_as_a_conversion() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let (one, other) = (host(&server), host(&server));
     let mut programs = [&one, &other].map(Program::join);
     for program in &mut programs {
@@ -131,7 +131,7 @@ fn queued_conversion_is_shown_as_a_conversion() {
 
 #[test]
 fn lost_lockspace_is_neither_listed_nor_in_the_files() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     let _program = Program::join(&host);
     let files = host

@@ -19,7 +19,7 @@ const TIMEOUT: u32 = 0x4_0000;
 
 #[test]
 fn lkf_wait_makes_every_lock_and_unlock_function_return_with_the_outcome() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let (one, other) = (host(&server), host(&server));
     let mut holder = Program::join(&one);
     for library in [Library::Threads, Library::NoThreads] {
@@ -51,7 +51,7 @@ fn lkf_wait_makes_every_lock_and_unlock_function_return_with_the_outcome() {
 
 #[test]
 fn lkf_wait_waits_while_another_host_holds_the_lock() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let (one, other) = (host(&server), host(&server));
     let _holder = Program::holding(&one, 0);
     let mut program = Program::join(&other);
@@ -60,7 +60,7 @@ fn lkf_wait_waits_while_another_host_holds_the_lock() {
 
 #[test]
 fn lkf_noorder_and_lkf_headque_pass_a_request_that_has_waited_long_at_another_host() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let (one, other) = (host(&server), host(&server));
     let (mut reader, mut writer) = (Program::join(&one), Program::join(&other));
     assert_eq!(reader.lock(0, WAIT, Mode::Pr), "granted");
@@ -78,7 +78,7 @@ fn lkf_noorder_and_lkf_headque_pass_a_request_that_has_waited_long_at_another_ho
 
 #[test]
 fn lkf_expedite_grants_nl_although_requests_wait() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     let mut program = Program::holding(&host, 0);
     assert_eq!(program.lock(1, 0, Mode::Ex), "pending");
@@ -87,7 +87,7 @@ fn lkf_expedite_grants_nl_although_requests_wait() {
 
 #[test]
 fn unknown_flags_are_refused_only_by_unlock_functions() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     let invalid = format!("error {}", Errno::INVAL.raw_os_error());
     for library in [Library::Threads, Library::NoThreads] {

@@ -10,7 +10,7 @@ use crate::program::{Program, WAIT};
 
 #[test]
 fn a_child_that_closes_what_it_inherited_leaves_the_parents_lock_and_handle_intact() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let (one, other) = (host(&server), host(&server));
     let mut rival = Program::join(&other);
     for (library, has_threads, action) in [
@@ -39,7 +39,7 @@ fn a_child_that_closes_what_it_inherited_leaves_the_parents_lock_and_handle_inta
 
 #[test]
 fn a_child_cannot_leave_a_lockspace_in_which_its_parent_holds_a_lock() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     let mut parent = Program::holding(&host, 0);
     parent.ok("child-release");
@@ -48,7 +48,7 @@ fn a_child_cannot_leave_a_lockspace_in_which_its_parent_holds_a_lock() {
 
 #[test]
 fn a_child_can_open_a_lockspace_while_its_parent_has_threads() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     let mut parent = Program::join(&host);
     parent.ok("threads");
@@ -57,7 +57,7 @@ fn a_child_can_open_a_lockspace_while_its_parent_has_threads() {
 
 #[test]
 fn a_daemon_keeps_the_locks_and_the_handle_that_its_parent_closed() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let (one, other) = (host(&server), host(&server));
     let mut daemon = Program::holding(&one, 0);
     daemon.ok("threads");

@@ -24,7 +24,7 @@ fn hosts(host: &Agent) -> usize {
 
 #[test]
 fn a_join_is_in_the_files_of_every_host_when_it_returns() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let (one, other) = (host(&server), host(&server));
     let _first = Program::join(&one);
     assert_eq!(hosts(&one), 1);
@@ -34,7 +34,7 @@ fn a_join_is_in_the_files_of_every_host_when_it_returns() {
 
 #[test]
 fn a_leave_reaches_the_files_of_the_other_host_before_its_periodic_check() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let (one, other) = (host(&server), host(&server));
     let (mut first, _second) = (Program::join(&one), Program::join(&other));
     assert_eq!(hosts(&other), 2);
@@ -49,7 +49,7 @@ fn a_leave_reaches_the_files_of_the_other_host_before_its_periodic_check() {
 fn a_join_outlasts_the_lease_of_a_paused_host_that_believes_it_is_alone() {
     program::prepare();
     let server = Daemon::start_with_lease("2s");
-    let agent = || Agent::with(&server, "2s", &["--dlm"]);
+    let agent = || Agent::with(&server, &["--lease=2s", "--dlm"]);
     let (paused, other) = (agent(), agent());
     let mut first = Program::join(&paused);
     send(&paused.child, Signal::STOP);
@@ -65,7 +65,7 @@ fn a_join_outlasts_the_lease_of_a_paused_host_that_believes_it_is_alone() {
 #[test]
 fn a_join_waits_for_an_agent_that_is_still_connecting() {
     program::prepare();
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     server.signal(Signal::STOP);
     let host = host(&server);
     let mut program = Program::start(&host, Library::Threads);
@@ -78,7 +78,7 @@ fn a_join_waits_for_an_agent_that_is_still_connecting() {
 
 #[tokio::test]
 async fn a_join_waits_for_the_next_check_of_an_agent_that_polls() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     // Imitate an older agent, which holds this lock without a label and checks for new hosts once
     // per second.

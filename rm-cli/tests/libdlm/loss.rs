@@ -33,7 +33,11 @@ fn agent_without_capabilities(server: &Daemon, flags: &[&str]) -> Option<Agent> 
         return None;
     }
     let wrapper = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"];
-    Some(Agent::wrapped(&wrapper, server, "2s", flags))
+    Some(Agent::wrapped(
+        &wrapper,
+        server,
+        &[&["--lease=2s"], flags].concat(),
+    ))
 }
 
 fn revoke_disk(server: &Daemon) {
@@ -51,7 +55,7 @@ fn revoke(server: &Daemon, name: &str) {
 #[test]
 fn a_program_that_ignores_sigterm_is_killed_while_the_server_is_unresponsive() {
     let server = short_lease();
-    let host = Agent::with(&server, "2s", &["--dlm"]);
+    let host = Agent::with(&server, &["--lease=2s", "--dlm"]);
     let mut program = Program::holding(&host, 0);
     program.ok("ignore-sigterm");
     server.signal(Signal::STOP);
@@ -63,7 +67,7 @@ fn a_program_gets_sigterm_in_each_outage() {
     program::prepare();
     // After the first SIGTERM, an eighth of the lease remains in which the server can renew it.
     let server = Daemon::start_with_lease("8s");
-    let host = Agent::with(&server, "8s", &["--dlm"]);
+    let host = Agent::with(&server, &["--lease=8s", "--dlm"]);
     let mut program = Program::holding(&host, 0);
     program.ok("report-sigterm");
     for outage in 1..=2 {
@@ -81,7 +85,7 @@ fn a_program_gets_sigterm_in_each_outage() {
 #[test]
 fn forked_child_that_uses_the_handle_is_terminated_too() {
     let server = short_lease();
-    let host = Agent::with(&server, "2s", &["--dlm"]);
+    let host = Agent::with(&server, &["--lease=2s", "--dlm"]);
     let mut daemon = Program::join(&host);
     daemon.ok("daemonize");
     assert_eq!(daemon.lock(0, WAIT, Mode::Ex), "granted");
@@ -95,7 +99,7 @@ fn forked_child_that_uses_the_handle_is_terminated_too() {
 
 #[test]
 fn a_program_is_killed_when_one_of_its_locks_is_revoked() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     let program = Program::holding(&host, 0);
     revoke_disk(&server);
@@ -104,11 +108,14 @@ fn a_program_is_killed_when_one_of_its_locks_is_revoked() {
 
 #[test]
 fn the_on_lost_command_runs_when_an_orphaned_lock_is_revoked() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let dir = tempfile::tempdir().expect("a directory");
     let reset = dir.path().join("reset");
     let command = format!("touch {}", reset.display());
-    let host = Agent::with(&server, "15s", &["--dlm", "--dlm-on-lost", &command]);
+    let host = Agent::with(
+        &server,
+        &["--lease=15s", "--dlm", "--dlm-on-lost", &command],
+    );
     drop(Program::holding(&host, PERSISTENT));
     revoke_disk(&server);
     wait_until("the command runs", || reset.exists());
@@ -117,11 +124,14 @@ fn the_on_lost_command_runs_when_an_orphaned_lock_is_revoked() {
 #[test]
 fn the_on_lost_command_runs_when_the_lock_of_a_lockspace_is_revoked() {
     for is_orphan in [true, false] {
-        let server = Daemon::start();
+        let server = Daemon::start_with_lease("15s");
         let dir = tempfile::tempdir().expect("a directory");
         let reset = dir.path().join("reset");
         let command = format!("touch {}", reset.display());
-        let host = Agent::with(&server, "15s", &["--dlm", "--dlm-on-lost", &command]);
+        let host = Agent::with(
+            &server,
+            &["--lease=15s", "--dlm", "--dlm-on-lost", &command],
+        );
         let holder = Some(Program::holding(&host, PERSISTENT)).filter(|_| !is_orphan);
         revoke(&server, "default/");
         wait_until("the command runs", || reset.exists());
@@ -131,7 +141,7 @@ fn the_on_lost_command_runs_when_the_lock_of_a_lockspace_is_revoked() {
 
 #[test]
 fn a_lockspace_whose_lock_is_revoked_keeps_no_orphan() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     let mut holder = Program::holding(&host, PERSISTENT);
     assert_eq!(holder.lock(1, WAIT | PERSISTENT, Mode::Nl), "granted");
@@ -173,13 +183,13 @@ fn assert_children_are_killed(server: &Daemon, host: &Agent, prelude: &[&str]) {
 
 #[test]
 fn a_child_is_killed_whichever_function_it_has_called_on_the_handle() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     assert_children_are_killed(&server, &host(&server), &[]);
 }
 
 #[test]
 fn an_agent_without_cap_kill_kills_a_child_that_has_requested_no_lock() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     if let Some(host) = agent_without_capabilities(&server, &["--dlm"]) {
         assert_children_are_killed(&server, &host, &["change-user"]);
     }
@@ -187,7 +197,7 @@ fn an_agent_without_cap_kill_kills_a_child_that_has_requested_no_lock() {
 
 #[test]
 fn an_agent_without_cap_kill_kills_a_program_that_changed_its_user_after_locking() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let flags = ["--dlm", "--dlm-on-lost", "true"];
     let Some(host) = agent_without_capabilities(&server, &flags) else {
         return;
@@ -200,7 +210,7 @@ fn an_agent_without_cap_kill_kills_a_program_that_changed_its_user_after_locking
 
 #[test]
 fn a_child_cannot_start_using_a_handle_whose_locks_are_lost() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     let mut daemon = Program::holding(&host, 0);
     daemon.ok("daemonize");

@@ -92,7 +92,7 @@ struct Host {
 
 impl Host {
     fn new(server: &Daemon, disk: &Disk, lease: &str) -> Self {
-        let agent = Agent::with(server, lease, &["--dlm"]);
+        let agent = Agent::with(server, &["--lease", lease, "--dlm"]);
         let mut world = program("unshare");
         let script =
             "mount -t tmpfs none /run && mkdir -p /run/lvm && echo ready && exec sleep infinity";
@@ -189,7 +189,7 @@ fn two_hosts(server: &Daemon, disk: &Disk, lease: &str) -> (Host, Host) {
 #[test]
 fn volume_active_on_one_host_is_refused_to_the_other() {
     let Some(disk) = Disk::new() else { return };
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let (mut one, other) = two_hosts(&server, &disk, "15s");
     one.succeeds("lvcreate -an -Zn -L 8M -n home vg0");
     other.succeeds("lvcreate -an -Zn -L 8M -n mail vg0");
@@ -227,7 +227,7 @@ fn volumes_of_a_dead_host_are_freed_when_its_lease_expires() {
 #[test]
 fn an_active_volume_stays_locked_when_the_agent_of_its_host_is_stopped() {
     let Some(disk) = Disk::new() else { return };
-    let server = Daemon::start_with_lease("120s");
+    let server = Daemon::start();
     let (mut one, other) = two_hosts(&server, &disk, "15s");
     one.succeeds("lvcreate -an -Zn -L 8M -n home vg0");
     one.succeeds("lvchange -aey vg0/home");
@@ -242,7 +242,7 @@ fn an_active_volume_stays_locked_when_the_agent_of_its_host_is_stopped() {
 #[test]
 fn volume_group_can_be_removed_and_recreated_after_other_hosts_leave() {
     let Some(disk) = Disk::new() else { return };
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let (one, other) = two_hosts(&server, &disk, "15s");
     one.fails("vgremove vg0", "not stopped on other hosts");
     other.succeeds("vgchange --lockstop vg0");

@@ -63,7 +63,7 @@ const FUNCTIONS: [&str; 26] = [
 const EXTENSIONS: [&str; 3] = ["dlm_detect_deadlocks", "dlm_ls_counter", "dlm_open_group"];
 
 fn host(server: &Daemon) -> Agent {
-    Agent::with(server, "15s", &["--dlm"])
+    Agent::with(server, &["--lease=15s", "--dlm"])
 }
 
 /// Starts a program that holds a lock.
@@ -97,7 +97,7 @@ fn libraries_export_the_same_functions_as_libdlm() {
 
 #[test]
 fn every_function_does_what_programs_expect() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let dir = tempfile::tempdir().expect("a directory");
     for library in [Library::Threads, Library::NoThreads] {
         let host = host(&server);
@@ -109,7 +109,7 @@ fn every_function_does_what_programs_expect() {
 
 #[test]
 fn killed_program_releases_its_locks_to_other_hosts_immediately() {
-    let server = Daemon::start_with_lease("60s");
+    let server = Daemon::start();
     let (one, other) = (host(&server), host(&server));
     let dir = tempfile::tempdir().expect("a directory");
     let program = Library::NoThreads.compile(dir.path());
@@ -122,7 +122,7 @@ fn killed_program_releases_its_locks_to_other_hosts_immediately() {
 
 #[test]
 fn ten_thousand_locks_are_released_whenever_the_program_is_killed() {
-    let server = Daemon::start_with_lease("60s");
+    let server = Daemon::start();
     let host = host(&server);
     let dir = tempfile::tempdir().expect("a directory");
     let program = Library::NoThreads.compile(dir.path());
@@ -139,21 +139,21 @@ fn ten_thousand_locks_are_released_whenever_the_program_is_killed() {
 #[test]
 fn program_detects_daemon_crash_and_restarted_daemon_serves() {
     let server = Daemon::start_with_lease("2s");
-    let mut host = Agent::with(&server, "2s", &["--dlm"]);
+    let mut host = Agent::with(&server, &["--lease=2s", "--dlm"]);
     let dir = tempfile::tempdir().expect("a directory");
     let program = Library::NoThreads.compile(dir.path());
     let mut first = hold(&host, &program, "disk");
     host.kill();
     assert_eq!(first.lines.next().as_deref(), Some("lost"));
     assert!(first.end().success());
-    host.start_again(&server, "2s", &["--dlm"]);
+    host.start_again(&server, &["--lease=2s", "--dlm"]);
     drop(hold(&host, &program, "disk"));
 }
 
 #[test]
 fn program_is_terminated_before_another_host_can_acquire_its_locks() {
     let server = Daemon::start_with_lease("2s");
-    let host = Agent::with(&server, "2s", &["--dlm"]);
+    let host = Agent::with(&server, &["--lease=2s", "--dlm"]);
     let dir = tempfile::tempdir().expect("a directory");
     let program = Library::NoThreads.compile(dir.path());
     let mut first = hold(&host, &program, "disk");
@@ -169,7 +169,7 @@ fn on_lost_command_runs_for_a_lock_that_outlived_its_program() {
     let dir = tempfile::tempdir().expect("a directory");
     let told = dir.path().join("told");
     let command = format!("echo reset > {}", told.display());
-    let host = Agent::with(&server, "2s", &["--dlm", "--dlm-on-lost", &command]);
+    let host = Agent::with(&server, &["--lease=2s", "--dlm", "--dlm-on-lost", &command]);
     let program = Library::NoThreads.compile(dir.path());
     drop(hold(&host, &program, "disk"));
     drop(hold(&host, &program, "kept"));
@@ -185,8 +185,8 @@ fn on_lost_command_runs_for_a_lock_that_outlived_its_program() {
 
 #[test]
 fn stopping_daemon_kills_programs_that_hold_locks() {
-    let server = Daemon::start();
-    let host = Agent::with(&server, "15s", &["--dlm", "--drain-timeout", "0"]);
+    let server = Daemon::start_with_lease("15s");
+    let host = Agent::with(&server, &["--lease=15s", "--dlm", "--drain-timeout", "0"]);
     let dir = tempfile::tempdir().expect("a directory");
     let program = Library::NoThreads.compile(dir.path());
     let mut first = hold(&host, &program, "disk");
@@ -197,8 +197,8 @@ fn stopping_daemon_kills_programs_that_hold_locks() {
 
 #[test]
 fn a_daemon_that_stops_does_not_wait_for_programs_without_locks() {
-    let server = Daemon::start();
-    let mut host = Agent::with(&server, "15s", &["--dlm", "--drain-timeout", "60s"]);
+    let server = Daemon::start_with_lease("15s");
+    let mut host = Agent::with(&server, &["--lease=15s", "--dlm", "--drain-timeout", "60s"]);
     let dir = tempfile::tempdir().expect("a directory");
     let program = Library::NoThreads.compile(dir.path());
     let mut idle = Running::start(run_at(&host, &program, &["idle"]));
@@ -213,7 +213,7 @@ fn a_daemon_that_stops_does_not_wait_for_programs_without_locks() {
 
 #[test]
 fn malformed_packets_are_rejected_and_other_clients_are_served() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     let path = host.runtime_dir.path().join("rm/dlm.sock");
     let whole = Request::Attach(7).encode();
@@ -243,7 +243,7 @@ fn call(path: &Path, packet: &[u8]) -> Option<Answer> {
 
 #[test]
 fn commands_join_list_and_leave_lockspaces() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     let dlm = |args: &[&str]| program::rmctl_dlm(&host, args);
     assert_eq!(code(&dlm(&["join", "vg0"])), Some(0));

@@ -41,7 +41,7 @@ fn run_script(name: &str, args: &[&str], host: &Agent) -> (bool, String) {
 
 #[test]
 fn an_upgrade_does_not_restart_the_agent() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     for (script, args) in [
         ("prerm", ["upgrade", "2"]),
@@ -58,15 +58,15 @@ fn an_upgrade_does_not_restart_the_agent() {
 
 #[test]
 fn an_upgrade_restarts_a_server() {
-    let server = Daemon::start();
-    let host = Agent::of(&server, "15s");
+    let server = Daemon::start_with_lease("15s");
+    let host = Agent::with(&server, &["--lease=15s"]);
     let (_, calls) = run_script("postinst", &["configure", "1"], &host);
     assert!(calls.contains("try-restart rmd.service\n"), "{calls}");
 }
 
 #[test]
 fn the_package_is_removed_only_while_the_host_has_no_libdlm_locks() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     let _idle = Program::join(&host);
     let (succeeded, calls) = run_script("prerm", &["remove"], &host);

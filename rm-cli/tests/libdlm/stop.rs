@@ -17,7 +17,7 @@ const LOST: Option<i32> = Some(113);
 
 /// Starts a server whose lease outlasts the test, and a competing program on another host.
 fn server_and_rival() -> (Daemon, Agent, Program) {
-    let server = Daemon::start_with_lease("120s");
+    let server = Daemon::start();
     let other = host(&server);
     let rival = Program::join(&other);
     (server, other, rival)
@@ -27,8 +27,7 @@ fn agent(server: &Daemon, drain_timeout: &str, on_lost: &str) -> Agent {
     let flags = ["--dlm", "--name", "one", "--drain-timeout", drain_timeout];
     Agent::with(
         server,
-        "15s",
-        &[&flags[..], &["--dlm-on-lost", on_lost]].concat(),
+        &[&flags[..], &["--lease=15s", "--dlm-on-lost", on_lost]].concat(),
     )
 }
 
@@ -100,7 +99,7 @@ fn a_stop_keeps_an_orphaned_lock_of_a_lockspace_that_was_left_by_force() {
 
 #[test]
 fn the_list_counts_locks_of_a_lockspace_that_was_left_or_joined_again() {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let host = host(&server);
     let mut holder = Program::holding(&host, 0);
     holder.ok("child-force");
@@ -164,7 +163,7 @@ fn a_plain_agent_that_stops_returns_a_lock_only_after_its_holder_has_ended() {
     program::prepare();
     let server = Daemon::start_with_lease("2s");
     for drain_timeout in ["0", "100ms"] {
-        let mut agent = Agent::with(&server, "2s", &["--drain-timeout", drain_timeout]);
+        let mut agent = Agent::with(&server, &["--lease=2s", "--drain-timeout", drain_timeout]);
         let script = "trap '' TERM; echo $$; read line";
         let holder = Running::start(agent.rmctl(&["lock", "x", "--", "sh", "-c", script]));
         let process = holder.lines.next().expect("the holder's process ID");
@@ -183,7 +182,7 @@ fn noqueue_request_is_busy_during_a_grace_period() {
     // Unlike the port, the socket stays the same after the restart.
     let dir = tempfile::tempdir().expect("a directory");
     let socket = format!("unix:{}/socket", dir.path().display());
-    let flags = ["--lease", "120s", "--listen", &socket];
+    let flags = ["--listen", &socket];
     let mut server = Daemon::start_with(&flags);
     let port = std::mem::replace(&mut server.address, socket.clone());
     let host = host(&server);

@@ -159,11 +159,11 @@ fn doctor_fails_without_one_of_several_etcd_servers() {
 
 #[test]
 fn doctor_of_an_agent_fails_without_one_of_its_members() {
-    let Some(mut cluster) = start_cluster("3s") else {
+    let Some(mut cluster) = start_cluster("15s") else {
         return;
     };
     let lost = cluster.servers[2].address.clone();
-    let agent = Agent::with(&cluster.servers[0], "3s", &["--creditor", &lost]);
+    let agent = Agent::with(&cluster.servers[0], &["--creditor", &lost]);
     drop(cluster.servers.pop());
     until_members(&cluster.servers[0], 2);
     until_doctor_misses(&lost, |args| agent.run(args));
@@ -171,11 +171,11 @@ fn doctor_of_an_agent_fails_without_one_of_its_members() {
 
 #[test]
 fn doctor_of_an_agent_fails_without_its_only_configured_member() {
-    let Some(mut cluster) = start_cluster("3s") else {
+    let Some(mut cluster) = start_cluster("15s") else {
         return;
     };
     let lost = cluster.servers[2].address.clone();
-    let agent = Agent::of(&cluster.servers[2], "3s");
+    let agent = Agent::of(&cluster.servers[2]);
     assert_eq!(code(&agent.run(&["lock", "x", "--", "true"])), Some(0));
     drop(cluster.servers.pop());
     until_members(&cluster.servers[0], 2);
@@ -184,7 +184,7 @@ fn doctor_of_an_agent_fails_without_its_only_configured_member() {
 
 #[test]
 fn doctor_reports_unavailable_coordinator() {
-    let Some(mut cluster) = start_cluster("3s") else {
+    let Some(mut cluster) = start_cluster("15s") else {
         return;
     };
     cluster.etcd.kill();
@@ -197,36 +197,21 @@ fn doctor_reports_unavailable_coordinator() {
 }
 
 #[test]
-fn operator_queries_work_throughout_a_coordinator_outage() {
-    let Some(mut cluster) = start_cluster("3s") else {
-        return;
-    };
-    cluster.etcd.kill();
-    // Keep querying for over one lease period, by which time the sessions between members have
-    // ended too.
-    let start = Instant::now();
-    while start.elapsed() < Duration::from_secs(9) {
-        let status = cluster.servers[0].run(&["status"]);
-        assert_eq!(code(&status), Some(0), "{}", stderr(&status));
-    }
-}
-
-#[test]
 fn lease_mismatch_with_cluster_is_reported_by_every_command() {
     let Some(etcd) = Etcd::start() else {
         return;
     };
-    let first = start_member(&etcd.endpoint(), "a", &["--lease", "3s"]);
+    let first = start_member(&etcd.endpoint(), "a", &["--lease", "15s"]);
     first.until_output(&["status"], |output| code(output) == Some(0));
 
-    let other = start_member(&etcd.endpoint(), "b", &["--lease", "4s"]);
+    let other = start_member(&etcd.endpoint(), "b", &["--lease", "16s"]);
     let text_of = |output: &Output| stdout(output) + &stderr(output);
     for args in [
         &["status"][..],
         &["doctor", "--watch", "0"],
         &["lock", "-n", "x", "--", "true"],
     ] {
-        let output = other.until_output(args, |output| text_of(output).contains("--lease 3s"));
+        let output = other.until_output(args, |output| text_of(output).contains("--lease 15s"));
         let text = text_of(&output);
         assert!(!text.contains("no server answers"), "{args:?}: {text}");
     }
@@ -234,7 +219,7 @@ fn lease_mismatch_with_cluster_is_reported_by_every_command() {
 
 #[test]
 fn lock_and_why_report_suspended_servers_during_coordinator_outage() {
-    let Some(mut cluster) = start_cluster("3s") else {
+    let Some(mut cluster) = start_cluster("15s") else {
         return;
     };
     cluster.etcd.kill();
@@ -337,7 +322,7 @@ fn queries_about_a_lock_reach_its_root_from_any_server() {
 
 #[test]
 fn drained_server_leaves_and_held_locks_survive() {
-    let Some(mut cluster) = start_cluster("3s") else {
+    let Some(mut cluster) = start_cluster("15s") else {
         return;
     };
     let leaving = cluster.servers.remove(0);
@@ -422,7 +407,7 @@ fn path_is_not_reported_free_without_the_root_of_its_ancestor() {
 #[test]
 fn locks_of_dead_member_are_not_reported_free_before_takeover() {
     // The first queries must finish before the eviction, even on a busy machine.
-    let Some(mut cluster) = start_cluster("12s") else {
+    let Some(mut cluster) = start_cluster("15s") else {
         return;
     };
     let dead = &mut cluster.servers[2];
@@ -529,5 +514,24 @@ mod stress {
         assert_eq!(code(&busy), Some(1), "{}", stderr(&busy));
         holder.close_stdin();
         assert_ne!(holder.end().code(), Some(113), "the holder lost its locks");
+    }
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn operator_queries_work_throughout_a_coordinator_outage() {
+        let Some(mut cluster) = start_cluster("3s") else {
+            return;
+        };
+        cluster.etcd.kill();
+        // Keep querying for over one lease period, by which time the sessions between members have
+        // ended too.
+        let start = Instant::now();
+        while start.elapsed() < Duration::from_secs(9) {
+            let status = cluster.servers[0].run(&["status"]);
+            assert_eq!(code(&status), Some(0), "{}", stderr(&status));
+        }
     }
 }

@@ -47,38 +47,42 @@ impl<'a> Caller<'a> {
     }
 }
 
-#[test]
-fn unreachable_member_ends_only_the_holds_on_its_locks() {
-    let Some(pair) = Pair::start("6s") else {
-        return;
-    };
-    let dir = tempfile::tempdir().unwrap();
-    let mut command = wrapped_agent(&[], &dir);
-    command.args(["--creditor", &pair.b.address, "--lock-api", "127.0.0.1:0"]);
-    let agent = Listening::start(&mut command).unwrap();
-    let event: Value = serde_json::from_str(&agent.lines.next().unwrap()).unwrap();
-    let api = event["address"].as_str().unwrap();
+mod timed {
+    use super::*;
 
-    let of_a = pair.lock_of("a", 0);
-    let mut doomed = Caller::acquire(api, 1, &of_a);
-    let mut kept = Caller::acquire(api, 2, &pair.lock_of("b", 0));
+    #[test]
+    fn unreachable_member_ends_only_the_holds_on_its_locks() {
+        let Some(pair) = Pair::start("6s") else {
+            return;
+        };
+        let dir = tempfile::tempdir().unwrap();
+        let mut command = wrapped_agent(&[], &dir);
+        command.args(["--creditor", &pair.b.address, "--lock-api", "127.0.0.1:0"]);
+        let agent = Listening::start(&mut command).unwrap();
+        let event: Value = serde_json::from_str(&agent.lines.next().unwrap()).unwrap();
+        let api = event["address"].as_str().unwrap();
 
-    // The agent's lease from `a` ends at most one lease after the cut.
-    pair.proxy.set(Cable::Cut);
-    let expiry = Instant::now() + Duration::from_secs(6);
-    while Instant::now() < expiry + Duration::from_secs(1) {
-        doomed.renew();
-        assert_eq!(kept.renew(), "held");
-    }
-    assert_eq!(doomed.renew(), "lost");
-    assert!(doomed.deadline < expiry);
+        let of_a = pair.lock_of("a", 0);
+        let mut doomed = Caller::acquire(api, 1, &of_a);
+        let mut kept = Caller::acquire(api, 2, &pair.lock_of("b", 0));
 
-    pair.proxy.set(Cable::Good);
-    std::thread::scope(|scope| {
-        let next = scope.spawn(|| Caller::acquire(api, 3, &of_a).renew());
-        while !next.is_finished() {
+        // The agent's lease from `a` ends at most one lease after the cut.
+        pair.proxy.set(Cable::Cut);
+        let expiry = Instant::now() + Duration::from_secs(6);
+        while Instant::now() < expiry + Duration::from_secs(1) {
+            doomed.renew();
             assert_eq!(kept.renew(), "held");
         }
-        assert_eq!(next.join().unwrap(), "held");
-    });
+        assert_eq!(doomed.renew(), "lost");
+        assert!(doomed.deadline < expiry);
+
+        pair.proxy.set(Cable::Good);
+        std::thread::scope(|scope| {
+            let next = scope.spawn(|| Caller::acquire(api, 3, &of_a).renew());
+            while !next.is_finished() {
+                assert_eq!(kept.renew(), "held");
+            }
+            assert_eq!(next.join().unwrap(), "held");
+        });
+    }
 }

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
 /// A lease that outlasts a test.
-const LEASE: &str = "120s";
+const LEASE: &str = "300s";
 
 /// Starts a member that advertises the address of a proxy.
 fn join_behind_proxy(
@@ -131,7 +131,7 @@ fn stopping_agent_finishes_its_claims_for_its_successor() {
     let (member, proxy) = join_behind_proxy(&runtime, &cluster, Cable::Good, LEASE);
     until_members(&member, 3);
     until_members(&cluster.servers[0], 3);
-    let mut agent = Agent::with(&cluster.servers[0], LEASE, &["--drain-timeout=0"]);
+    let mut agent = Agent::with(&cluster.servers[0], &["--drain-timeout=0"]);
     let names: Vec<_> = (0..64).map(|number| format!("x{number}")).collect();
     let mut job = agent.rmctl(&["lock"]);
     job.args(&names).args(["--", "sh", "-c", "echo in; cat"]);
@@ -152,7 +152,7 @@ fn stopping_agent_finishes_its_claims_for_its_successor() {
             .exists()
     );
     proxy.set_delays(Duration::ZERO, Duration::ZERO);
-    agent.start_again(&cluster.servers[0], LEASE, &[]);
+    agent.start_again(&cluster.servers[0], &[]);
 
     // Only an agent that has continued the sessions can return the lock within the lease.
     job.close_stdin();

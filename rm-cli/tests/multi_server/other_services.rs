@@ -20,8 +20,8 @@ use tokio::runtime::Runtime;
 
 /// A lease that outlasts every test, so that no loss is caused by its expiry.
 pub(crate) const LONG: &str = "300s";
-/// A lease under which members are soon suspended without etcd.
-const SHORT: &str = "5s";
+/// The default lease, under which members are soon suspended without etcd.
+const SHORT: &str = "15s";
 const REPORT: &str = "another lock service answers";
 
 pub(crate) fn member(etcd: &Etcd, name: &str, lease: &str, more: &[&str]) -> Daemon {
@@ -164,7 +164,7 @@ fn an_agent_keeps_its_locks_when_one_of_its_endpoints_leads_to_another_service()
     let Some(pair) = Pair::start(LONG) else {
         return;
     };
-    let agent = Agent::with(&pair.b, LONG, &["--creditor", &pair.proxy.endpoint]);
+    let agent = Agent::with(&pair.b, &["--creditor", &pair.proxy.endpoint]);
     let lock = pair.lock_of("b", 0);
     let mut holder = Running::start(agent.rmctl(&["lock", &lock, "-c", "echo in; exec cat"]));
     assert_eq!(holder.lines.next().as_deref(), Some("in"));
@@ -186,7 +186,7 @@ fn an_agent_stays_with_its_cluster_while_only_another_service_answers() {
     let Some(pair) = Pair::start(LONG) else {
         return;
     };
-    let agent = Agent::with(&pair.b, LONG, &["--creditor", &pair.proxy.endpoint]);
+    let agent = Agent::with(&pair.b, &["--creditor", &pair.proxy.endpoint]);
     let lock = pair.lock_of("b", 0);
     let _holder = pair.b.hold(&[&lock], "exec cat");
     assert_eq!(
@@ -197,7 +197,7 @@ fn an_agent_stays_with_its_cluster_while_only_another_service_answers() {
     // Each start raises the epoch, so that the agent could follow this server.
     let mut other = standalone_named_a();
     for _ in 0..8 {
-        other.kill_and_start_again("1s");
+        other.kill_and_start_again_with(&["--lease", "1s"]);
     }
     pair.cut_off_a();
     pair.b.child.signal(Signal::STOP);
@@ -220,7 +220,7 @@ fn agent_of_one_member(etcd: &Etcd, runtime: &Runtime) -> (Daemon, Proxy, Agent)
 
     let proxy = runtime.block_on(Proxy::to(&server.address));
     let address = std::mem::replace(&mut server.address, proxy.endpoint.clone());
-    let agent = Agent::of(&server, LONG);
+    let agent = Agent::of(&server);
     server.address = address;
     assert_eq!(code(&agent.run(&["lock", "x", "--", "true"])), Some(0));
     (server, proxy, agent)
@@ -247,7 +247,7 @@ fn an_agent_follows_the_only_member_when_it_restarts_standalone() {
     let runtime = Runtime::new().expect("a runtime");
     let (mut server, proxy, agent) = agent_of_one_member(&etcd, &runtime);
 
-    server.kill_and_start_again(LONG);
+    server.kill_and_start_again_with(&["--lease", LONG]);
     proxy.lead_to(&server.address);
     wait_until("the agent follows", || {
         let view = state_of(&runtime, &agent.address).and_then(|state| state.view);
@@ -261,7 +261,7 @@ fn queries_through_an_agent_do_not_use_another_service_at_its_endpoint() {
         return;
     };
     pair.a.address.clone_from(&pair.proxy.endpoint);
-    let agent = Agent::of(&pair.a, LONG);
+    let agent = Agent::of(&pair.a);
     let lock = pair.lock_of("b", 0);
     let _holder = pair.b.hold(&[&lock], "exec cat");
     assert_eq!(
@@ -370,7 +370,7 @@ fn a_standalone_server_waits_on_a_members_directory_if_only_another_service_answ
     pair.a.child.kill_and_wait();
     pair.proxy.lead_to(&other.address);
 
-    pair.b.kill_and_start_again(LONG);
+    pair.b.kill_and_start_again_with(&["--lease", LONG]);
     let state = state_of(&pair.runtime, &pair.b.address).expect("the server answers");
     assert!(!state.grace.is_zero());
 }
@@ -388,10 +388,10 @@ fn an_agent_explains_that_it_cannot_follow_a_cluster_with_a_lower_epoch() {
 
     // Each start raises the epoch.
     let mut server = standalone_named_a();
-    server.kill_and_start_again(LONG);
+    server.kill_and_start_again_with(&["--lease", LONG]);
     let proxy = runtime.block_on(Proxy::to(&server.address));
     server.address.clone_from(&proxy.endpoint);
-    let agent = Agent::of(&server, SHORT);
+    let agent = Agent::with(&server, &["--lease", SHORT]);
     assert_eq!(code(&agent.run(&["lock", "x", "--", "true"])), Some(0));
 
     proxy.lead_to(&cluster.address);

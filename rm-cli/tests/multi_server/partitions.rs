@@ -12,11 +12,7 @@ use rm_test_support::proxy::{Cable, Proxy};
 use rustix::process::Signal;
 
 fn start(etcd: &Etcd, name: &str, more: &[&str]) -> Daemon {
-    start_at(&etcd.endpoint(), name, more)
-}
-
-fn start_at(etcd: &str, name: &str, more: &[&str]) -> Daemon {
-    start_member(etcd, name, &[&["--lease", "6s"], more].concat())
+    start_member(&etcd.endpoint(), name, more)
 }
 
 /// Runs an `rmd` command that changes the cluster and exits.
@@ -67,7 +63,7 @@ fn members_with_promises_grant_locks_without_etcd() {
     etcd.kill();
     // Keep locking for twice the membership lease.
     let start = Instant::now();
-    while start.elapsed() < Duration::from_millis(3_200) {
+    while start.elapsed() < Duration::from_secs(8) {
         let output = servers[0].run(&["lock", "-w", "10", "a", "b", "c", "d", "--", "true"]);
         assert_eq!(code(&output), Some(0), "{}", stderr(&output));
     }
@@ -122,7 +118,8 @@ fn confirmation_is_refused_while_members_run_without_etcd() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let proxy = runtime.block_on(Proxy::to(&etcd.endpoint()));
     confirm_stopped(&etcd);
-    let servers = ["a", "b"].map(|name| start_at(&proxy.endpoint, name, &["--member-promises"]));
+    let servers =
+        ["a", "b"].map(|name| start_member(&proxy.endpoint, name, &["--member-promises"]));
     for server in &servers {
         until_members(server, 2);
     }
@@ -139,7 +136,7 @@ fn confirmation_is_refused_while_members_run_without_etcd() {
 fn lease_changes_only_without_members_and_then_binds_them() {
     let Some(etcd) = Etcd::start() else { return };
     let change = |expected, text: &str| {
-        let output = administer(&etcd, &["--lease", "7s", "--change-lease"]);
+        let output = administer(&etcd, &["--lease", "16s", "--change-lease"]);
         assert_eq!(code(&output), Some(expected), "{}", stderr(&output));
         assert!(stderr(&output).contains(text), "{}", stderr(&output));
     };
@@ -149,10 +146,10 @@ fn lease_changes_only_without_members_and_then_binds_them() {
     change(1, "has members (a)");
     server.signal(Signal::TERM);
     server.child.wait().expect("the server stops");
-    change(0, "from 6s to 7s");
-    change(0, "already 7s");
+    change(0, "from 15s to 16s");
+    change(0, "already 16s");
     start(&etcd, "a", &[]).until_output(&["members"], |output| {
-        stderr(output).contains("rmd --lease 6s --change-lease")
+        stderr(output).contains("rmd --lease 15s --change-lease")
     });
 }
 

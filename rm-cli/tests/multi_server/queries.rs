@@ -235,7 +235,7 @@ fn healthy_cluster_behind_an_agent() {
     let Some((cluster, page)) = start_cluster() else {
         return;
     };
-    let agent = Agent::of(&cluster.servers[0], LONG);
+    let agent = Agent::of(&cluster.servers[0]);
     let _holders = hold_all(&agent.address);
     check(&agent.address, Some(&page), Demand::Truth);
 }
@@ -251,7 +251,7 @@ fn server_that_has_crashed_while_the_holders_stall() {
 #[test]
 fn agent_whose_server_is_down() {
     let mut server = Daemon::start_with(&FLAGS);
-    let agent = Agent::of(&server, LONG);
+    let agent = Agent::of(&server);
     let _holders = hold_all(&server.address);
     server.child.kill_and_wait();
     check(&agent.address, None, Demand::Caution);

@@ -55,40 +55,45 @@ fn sizes_of(cluster: &DaemonCluster, volume: &str) -> Vec<Option<String>> {
     objects(&output).iter().map(value).collect()
 }
 
-#[test]
-fn volumes_stay_consistent_when_a_node_crashes_in_each_phase() {
-    let Some(mut cluster) = DaemonCluster::start(&NODES, &["--lease", "2s", "--objects"]) else {
-        return;
-    };
-    let steps = [
-        (["create", "v0", "10"], "prepare", Some("10")),
-        (["resize", "v0", "20"], "commit", Some("20")),
-        (["delete", "v0", ""], "clean up", None),
-    ];
-    for (index, (args, phase, expected)) in steps.into_iter().enumerate() {
-        let victim = (index + 1) % NODES.len();
-        let died = dies(&cluster, index, &args, (phase, victim));
-        assert_ne!(code(&died), Some(0), "{}", stdout(&died));
-        cluster.restart(victim, NODES[victim]);
-        let sizes = sizes_of(&cluster, "v0");
-        assert!(
-            sizes.iter().all(|size| *size == sizes[0]),
-            "{phase}: {sizes:?}"
-        );
+mod timed {
+    use super::*;
 
-        let refused = finish(volumes(&cluster, victim, &args));
-        let left = stderr(&refused);
-        assert_eq!(code(&refused), Some(1), "{left}");
-        assert!(left.contains(&format!("in phase '{phase}'")), "{left}");
-        let id = left
-            .split("--after ")
-            .nth(1)
-            .and_then(|rest| rest.split(',').next());
-        let mut again = volumes(&cluster, victim, &args);
-        again.env("AFTER", id.expect("the error suggests --after"));
-        let again = finish(again);
-        assert_eq!(code(&again), Some(0), "{}", stderr(&again));
-        let expected = expected.map(String::from);
-        assert_eq!(sizes_of(&cluster, "v0"), vec![expected; NODES.len()]);
+    #[test]
+    fn volumes_stay_consistent_when_a_node_crashes_in_each_phase() {
+        let Some(mut cluster) = DaemonCluster::start(&NODES, &["--lease", "2s", "--objects"])
+        else {
+            return;
+        };
+        let steps = [
+            (["create", "v0", "10"], "prepare", Some("10")),
+            (["resize", "v0", "20"], "commit", Some("20")),
+            (["delete", "v0", ""], "clean up", None),
+        ];
+        for (index, (args, phase, expected)) in steps.into_iter().enumerate() {
+            let victim = (index + 1) % NODES.len();
+            let died = dies(&cluster, index, &args, (phase, victim));
+            assert_ne!(code(&died), Some(0), "{}", stdout(&died));
+            cluster.restart(victim, NODES[victim]);
+            let sizes = sizes_of(&cluster, "v0");
+            assert!(
+                sizes.iter().all(|size| *size == sizes[0]),
+                "{phase}: {sizes:?}"
+            );
+
+            let refused = finish(volumes(&cluster, victim, &args));
+            let left = stderr(&refused);
+            assert_eq!(code(&refused), Some(1), "{left}");
+            assert!(left.contains(&format!("in phase '{phase}'")), "{left}");
+            let id = left
+                .split("--after ")
+                .nth(1)
+                .and_then(|rest| rest.split(',').next());
+            let mut again = volumes(&cluster, victim, &args);
+            again.env("AFTER", id.expect("the error suggests --after"));
+            let again = finish(again);
+            assert_eq!(code(&again), Some(0), "{}", stderr(&again));
+            let expected = expected.map(String::from);
+            assert_eq!(sizes_of(&cluster, "v0"), vec![expected; NODES.len()]);
+        }
     }
 }

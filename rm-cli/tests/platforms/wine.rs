@@ -161,7 +161,7 @@ fn burst_of_values_arrives_intact_over_tls() {
 
 #[test]
 fn return_from_main_frees_a_cached_lock() {
-    let server = Daemon::start_with_lease("60s");
+    let server = Daemon::start();
     succeed(scenario("leak", &server.address));
     succeed(server.rmctl(&["lock", "-w", "10", "x", "--", "true"]));
 }

@@ -16,8 +16,8 @@ use tokio::runtime::Runtime;
 
 use crate::{SLACK, hold, joined, proxy_to, spawn_write, write};
 
-/// A lease that is long enough for a failover on a busy machine.
-const LEASE: Duration = Duration::from_secs(10);
+/// The default lease.
+const LEASE: Duration = Duration::from_secs(15);
 
 /// The members `a`, `b` and `c`, and two clients. Only `c` reaches etcd through a proxy.
 struct Scenario {
@@ -151,27 +151,6 @@ fn locks_survive_a_root_that_dies_while_two_members_join() {
 }
 
 #[test]
-fn a_client_that_pauses_while_its_root_dies_blocks_others_for_a_bounded_time_and_loses() {
-    let Some(scenario) = Scenario::start() else {
-        return;
-    };
-    let names = scenario.locks_of_c(1);
-    let mut paused = scenario.hold_in_process(&names);
-
-    paused.signal(Signal::STOP);
-    scenario.cluster.servers[2].signal(Signal::KILL);
-    let start = Instant::now();
-    let guards = scenario.write_all(&scenario.rival, &names);
-    let (waited, membership) = (start.elapsed(), LEASE * 4 / 15);
-    // Installing the new view, which excludes the killed member, can take another second.
-    let bound = (membership + LEASE).mul_f64(1.02) + Duration::from_secs(1) + SLACK;
-    assert!((LEASE / 2..bound).contains(&waited), "{waited:?}");
-    paused.signal(Signal::CONT);
-    assert_eq!(paused.end().code(), Some(113));
-    assert!(guards[0].is_valid());
-}
-
-#[test]
 fn a_member_that_joins_waits_for_the_lease_of_an_unresponsive_client() {
     let Some(mut scenario) = Scenario::start() else {
         return;
@@ -209,4 +188,29 @@ fn locks_are_granted_again_after_a_root_and_a_client_die_during_an_etcd_outage()
     assert_eq!(reason, LostReason::LeaseExpired);
     scenario.cluster.etcd.start_again();
     assert!(scenario.write_all(&scenario.rival, &names)[0].fence() > guard.fence());
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn a_client_that_pauses_while_its_root_dies_blocks_others_for_a_bounded_time_and_loses() {
+        let Some(scenario) = Scenario::start() else {
+            return;
+        };
+        let names = scenario.locks_of_c(1);
+        let mut paused = scenario.hold_in_process(&names);
+
+        paused.signal(Signal::STOP);
+        scenario.cluster.servers[2].signal(Signal::KILL);
+        let start = Instant::now();
+        let guards = scenario.write_all(&scenario.rival, &names);
+        let (waited, membership) = (start.elapsed(), LEASE * 4 / 15);
+        // Installing the new view, which excludes the killed member, can take another second.
+        let bound = (membership + LEASE).mul_f64(1.02) + Duration::from_secs(1) + SLACK;
+        assert!((LEASE / 2..bound).contains(&waited), "{waited:?}");
+        paused.signal(Signal::CONT);
+        assert_eq!(paused.end().code(), Some(113));
+        assert!(guards[0].is_valid());
+    }
 }

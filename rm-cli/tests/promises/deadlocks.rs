@@ -6,7 +6,7 @@ use rm_net::Client;
 use rm_rwlock::{AcquireError, Transaction};
 use rm_test_support::net::{Cluster, within};
 
-use crate::{LONG_LEASE, PendingWrite, SLACK, granted, joined};
+use crate::{PendingWrite, SLACK, granted, joined};
 
 fn request(client: &Client, transaction: &Transaction, name: &str) -> PendingWrite {
     let request = client.rw_lock(name).write_owned().transaction(transaction);
@@ -24,7 +24,7 @@ async fn assert_denied(request: PendingWrite) {
 /// Creates a deadlock in which the youngest transaction completes the cycle, and asserts that only
 /// this transaction is denied. Returns the time from its last request to the denial.
 async fn resolve_cycle(length: u64) -> Duration {
-    let cluster = Cluster::new(LONG_LEASE).await;
+    let cluster = Cluster::start().await;
     let mut members = Vec::new();
     for index in 0..length {
         let client = cluster.client(&format!("c{index}")).await;
@@ -56,19 +56,13 @@ async fn resolve_cycle(length: u64) -> Duration {
 }
 
 #[tokio::test]
-async fn a_deadlock_ends_promptly_after_its_youngest_member_closes_it() {
-    let waited = resolve_cycle(2).await;
-    assert!(waited < SLACK, "{waited:?}");
-}
-
-#[tokio::test]
 async fn a_cycle_of_sixteen_denies_only_its_youngest_member() {
     resolve_cycle(16).await;
 }
 
 #[tokio::test]
 async fn a_retried_transaction_keeps_its_age_and_survives_a_deadlock_that_it_closes() {
-    let cluster = Cluster::new(LONG_LEASE).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let first_attempt = a.lock_transaction();
     // These round trips ensure that the second transaction gets a later timestamp, even with a
@@ -87,4 +81,14 @@ async fn a_retried_transaction_keeps_its_age_and_survives_a_deadlock_that_it_clo
     assert_denied(denied).await;
     drop(theirs);
     drop(joined(closing).await);
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_deadlock_ends_promptly_after_its_youngest_member_closes_it() {
+        let waited = resolve_cycle(2).await;
+        assert!(waited < SLACK, "{waited:?}");
+    }
 }

@@ -3,10 +3,10 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rm_net::fenced_file::FencedFile;
-use rm_test_support::net::{Cluster, connect, connect_with, long_cache};
+use rm_test_support::net::{Cluster, connect_with, long_cache, short_lease};
 use rm_test_support::proxy::{Cable, Proxy};
 
-use crate::{LONG_LEASE, granted, write};
+use crate::{granted, write};
 
 fn minutes_since_2020() -> u64 {
     let start_of_2020 = UNIX_EPOCH + Duration::from_secs(1_577_836_800);
@@ -17,14 +17,14 @@ fn minutes_since_2020() -> u64 {
 #[tokio::test]
 async fn tokens_from_an_empty_data_directory_start_at_the_current_minute() {
     let before = minutes_since_2020();
-    let cluster = Cluster::new(LONG_LEASE).await;
+    let cluster = Cluster::start().await;
     let epoch = write(&cluster.client("a").await, "x").await.fence() >> 32;
     assert!((before..=minutes_since_2020() + 1).contains(&epoch));
 }
 
 #[tokio::test]
 async fn tokens_rise_after_the_server_has_evicted_an_idle_lock() {
-    let cluster = Cluster::new(LONG_LEASE).await;
+    let cluster = Cluster::start().await;
     let mut last = 0;
     for _ in 0..3 {
         let client = cluster.client("a").await;
@@ -40,11 +40,13 @@ async fn tokens_rise_after_the_server_has_evicted_an_idle_lock() {
 
 #[tokio::test]
 async fn a_successor_gets_a_larger_token_than_any_that_a_disconnected_client_issued() {
-    let cluster = Cluster::new(Duration::from_secs(2)).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let lock = connect_with(&proxy.endpoint, "a", long_cache)
-        .await
-        .rw_lock("x");
+    let lock = connect_with(&proxy.endpoint, "a", |builder| {
+        short_lease(long_cache(builder))
+    })
+    .await
+    .rw_lock("x");
     let mut last = granted(lock.write()).await.fence();
 
     proxy.set(Cable::Held);
@@ -57,9 +59,10 @@ async fn a_successor_gets_a_larger_token_than_any_that_a_disconnected_client_iss
 
 #[tokio::test]
 async fn a_fenced_file_refuses_a_writer_whose_lease_expired() {
-    let cluster = Cluster::new(Duration::from_secs(2)).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let late = write(&connect(&proxy.endpoint, "late").await, "x").await;
+    let late = connect_with(&proxy.endpoint, "late", short_lease).await;
+    let late = write(&late, "x").await;
     let directory = tempfile::tempdir().expect("a directory");
     let file = FencedFile::new(directory.path().join("data")).expect("a valid path");
     file.write(late.fence(), b"old").expect("the first write");

@@ -14,9 +14,9 @@ use rustix::process::Signal;
 use crate::proxy_to;
 
 /// Starts an agent that reaches `server` only through `address`.
-fn agent_via(server: &mut Daemon, address: &str, lease: &str, flags: &[&str]) -> Agent {
+fn agent_via(server: &mut Daemon, address: &str, flags: &[&str]) -> Agent {
     let direct = std::mem::replace(&mut server.address, address.to_owned());
-    let agent = Agent::with(server, lease, flags);
+    let agent = Agent::with(server, flags);
     server.address = direct;
     agent
 }
@@ -25,7 +25,7 @@ fn agent_via(server: &mut Daemon, address: &str, lease: &str, flags: &[&str]) ->
 fn holders_below_an_agent_survive_a_network_cut_shorter_than_the_lease() {
     let mut server = Daemon::start();
     let (proxy, _runtime) = proxy_to(&server.address);
-    let agent = agent_via(&mut server, &proxy.endpoint, "15s", &[]);
+    let agent = agent_via(&mut server, &proxy.endpoint, &[]);
     let mut holder = Running::start(agent.rmctl(&["hold", "x"]));
     assert!(holder.lines.find("held").is_some());
 
@@ -39,8 +39,8 @@ fn holders_below_an_agent_survive_a_network_cut_shorter_than_the_lease() {
 
 #[test]
 fn an_idle_agent_returns_its_cached_locks_when_it_is_stopped() {
-    let server = Daemon::start_with_lease("120s");
-    let mut agent = Agent::of(&server, "120s");
+    let server = Daemon::start();
+    let mut agent = Agent::of(&server);
     assert_eq!(code(&agent.run(&["lock", "x", "--", "true"])), Some(0));
 
     send(&agent.child, Signal::TERM);
@@ -50,47 +50,9 @@ fn an_idle_agent_returns_its_cached_locks_when_it_is_stopped() {
 }
 
 #[test]
-fn a_command_below_a_killed_agent_is_dead_before_another_client_gets_its_lock() {
-    let server = Daemon::start_with_lease("4s");
-    let mut agent = Agent::of(&server, "4s");
-    let script = "trap '' TERM; echo $$; exec sleep 1000";
-    let holder = Running::start(agent.rmctl(&["lock", "x", "--", "sh", "-c", script]));
-    let command = holder.lines.next().expect("the command prints its PID");
-
-    agent.kill();
-    // A killed process has no command line, even before its parent has reaped it.
-    let is_dead = format!("! grep -qs sleep /proc/{command}/cmdline");
-    let next = server.run(&["lock", "-w", "50", "x", "--", "sh", "-c", &is_dead]);
-    assert_eq!(code(&next), Some(0), "{}", stderr(&next));
-}
-
-#[test]
-fn the_on_lost_command_runs_before_another_host_gets_an_orphaned_lock() {
-    let mut server = Daemon::start_with_lease("4s");
-    let (proxy, _runtime) = proxy_to(&server.address);
-    let directory = tempfile::tempdir().expect("a directory");
-    let marker = directory.path().join("reset");
-    let reset = format!(": > {}", marker.display());
-    let flags = ["--dlm", "--dlm-on-lost", &reset];
-    let cut_off = agent_via(&mut server, &proxy.endpoint, "4s", &flags);
-    let other = Agent::with(&server, "4s", &["--dlm"]);
-    let program = Library::NoThreads.compile(directory.path());
-    // Given the name `kept`, the program takes the lock with `LKF_PERSISTENT`.
-    let holder = Running::start(run_at(&cut_off, &program, &["hold", "kept"]));
-    assert_eq!(holder.lines.next().as_deref(), Some("held"));
-    drop(holder);
-    let successor = Running::start(run_at(&other, &program, &["hold", "kept"]));
-    assert!(!marker.exists());
-
-    proxy.set(Cable::Held);
-    assert_eq!(successor.lines.next().as_deref(), Some("held"));
-    assert!(marker.exists());
-}
-
-#[test]
 fn the_libdlm_socket_is_private_to_the_user_of_the_agent() {
     let server = Daemon::start();
-    let agent = Agent::with(&server, "15s", &["--dlm"]);
+    let agent = Agent::with(&server, &["--dlm"]);
     let socket = agent.runtime_dir.path().join("rm/dlm.sock").metadata();
     let mode = socket.expect("the socket exists").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
@@ -101,9 +63,9 @@ fn the_libdlm_socket_is_private_to_the_user_of_the_agent() {
 fn cut_off_host(on_lost: &str, expected: Option<&str>) {
     let mut server = Daemon::start_with_lease("4s");
     let (proxy, _runtime) = proxy_to(&server.address);
-    let flags = ["--dlm", "--dlm-on-lost", on_lost];
-    let cut_off = agent_via(&mut server, &proxy.endpoint, "4s", &flags);
-    let other = Agent::with(&server, "4s", &["--dlm"]);
+    let flags = ["--lease=4s", "--dlm", "--dlm-on-lost", on_lost];
+    let cut_off = agent_via(&mut server, &proxy.endpoint, &flags);
+    let other = Agent::with(&server, &["--lease=4s", "--dlm"]);
     let directory = tempfile::tempdir().expect("a directory");
     let program = Library::NoThreads.compile(directory.path());
     let plain = run_at(&cut_off, &program, &[]);
@@ -130,12 +92,54 @@ fn cut_off_host(on_lost: &str, expected: Option<&str>) {
     });
 }
 
-#[test]
-fn a_libdlm_program_that_ignores_sigterm_is_killed_before_another_host_gets_its_lock() {
-    cut_off_host("kill", None);
-}
+mod timed {
+    use super::*;
 
-#[test]
-fn with_on_lost_close_a_libdlm_program_is_disconnected_before_another_host_gets_its_lock() {
-    cut_off_host("close", Some("lost"));
+    #[test]
+    fn a_command_below_a_killed_agent_is_dead_before_another_client_gets_its_lock() {
+        let server = Daemon::start_with_lease("4s");
+        let mut agent = Agent::with(&server, &["--lease=4s"]);
+        let script = "trap '' TERM; echo $$; exec sleep 1000";
+        let holder = Running::start(agent.rmctl(&["lock", "x", "--", "sh", "-c", script]));
+        let command = holder.lines.next().expect("the command prints its PID");
+
+        agent.kill();
+        // A killed process has no command line, even before its parent has reaped it.
+        let is_dead = format!("! grep -qs sleep /proc/{command}/cmdline");
+        let next = server.run(&["lock", "-w", "50", "x", "--", "sh", "-c", &is_dead]);
+        assert_eq!(code(&next), Some(0), "{}", stderr(&next));
+    }
+
+    #[test]
+    fn the_on_lost_command_runs_before_another_host_gets_an_orphaned_lock() {
+        let mut server = Daemon::start_with_lease("4s");
+        let (proxy, _runtime) = proxy_to(&server.address);
+        let directory = tempfile::tempdir().expect("a directory");
+        let marker = directory.path().join("reset");
+        let reset = format!(": > {}", marker.display());
+        let flags = ["--lease=4s", "--dlm", "--dlm-on-lost", &reset];
+        let cut_off = agent_via(&mut server, &proxy.endpoint, &flags);
+        let other = Agent::with(&server, &["--lease=4s", "--dlm"]);
+        let program = Library::NoThreads.compile(directory.path());
+        // Given the name `kept`, the program takes the lock with `LKF_PERSISTENT`.
+        let holder = Running::start(run_at(&cut_off, &program, &["hold", "kept"]));
+        assert_eq!(holder.lines.next().as_deref(), Some("held"));
+        drop(holder);
+        let successor = Running::start(run_at(&other, &program, &["hold", "kept"]));
+        assert!(!marker.exists());
+
+        proxy.set(Cable::Held);
+        assert_eq!(successor.lines.next().as_deref(), Some("held"));
+        assert!(marker.exists());
+    }
+
+    #[test]
+    fn a_libdlm_program_that_ignores_sigterm_is_killed_before_another_host_gets_its_lock() {
+        cut_off_host("kill", None);
+    }
+
+    #[test]
+    fn with_on_lost_close_a_libdlm_program_is_disconnected_before_another_host_gets_its_lock() {
+        cut_off_host("close", Some("lost"));
+    }
 }

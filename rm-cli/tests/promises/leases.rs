@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use rm_rwlock::{AcquireError, LostReason};
 use rm_test_support::cli::Daemon;
 use rm_test_support::net::{
-    Cluster, POLL_INTERVAL, connect, connect_with, long_cache, until, within,
+    Cluster, POLL_INTERVAL, connect_with, long_cache, short_lease, until, within,
 };
 use rm_test_support::process::code;
 use rm_test_support::proxy::{Cable, Proxy};
@@ -19,45 +19,10 @@ const LEASE: Duration = Duration::from_secs(3);
 const MARGIN: Duration = Duration::from_millis(20);
 
 #[tokio::test]
-async fn connected_client_renews_and_validity_stays_below_a_full_lease() {
-    let cluster = Cluster::new(LEASE).await;
-    let guard = write(&cluster.client("a").await, "x").await;
-    let (mut previous, mut renewals) = (Duration::MAX, 0);
-    let start = Instant::now();
-    while start.elapsed() < LEASE * 3 / 2 {
-        let left = guard.valid_for().expect("the guard has a lease");
-        assert!(left <= LEASE.mul_f64(0.98) - MARGIN, "valid for {left:?}");
-        renewals += u32::from(left > previous);
-        previous = left;
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    // Six renewals are due. A busy machine may delay some of them.
-    assert!((4..=7).contains(&renewals), "{renewals} renewals");
-}
-
-#[tokio::test]
-async fn a_client_that_is_cut_off_blocks_others_for_one_lease_at_most() {
-    let cluster = Cluster::new(LEASE).await;
-    let proxy = Proxy::to(&cluster.endpoint).await;
-    let holder = connect_with(&proxy.endpoint, "holder", long_cache).await;
-    let other = cluster.client("other").await;
-    let guard = write(&holder, "held").await;
-    drop(write(&holder, "cached").await);
-
-    proxy.set(Cable::Held);
-    let start = Instant::now();
-    let _both = (write(&other, "held").await, write(&other, "cached").await);
-    let waited = start.elapsed();
-    assert!(waited < LEASE.mul_f64(1.02) + MARGIN + SLACK, "{waited:?}");
-    assert_eq!(guard.release().await, Err(LostReason::LeaseExpired));
-    assert!(holder.rw_lock("cached").try_read_cached().is_none());
-}
-
-#[tokio::test]
 async fn requests_wait_and_tries_fail_while_the_server_is_unreachable() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let client = connect(&proxy.endpoint, "a").await;
+    let client = connect_with(&proxy.endpoint, "a", short_lease).await;
     let guard = write(&client, "held").await;
 
     proxy.set(Cable::Cut);
@@ -80,8 +45,8 @@ async fn requests_wait_and_tries_fail_while_the_server_is_unreachable() {
 
 #[tokio::test]
 async fn a_server_that_pauses_for_longer_than_the_lease_serves_its_clients_again() {
-    let server = Daemon::start_with_lease("2s");
-    let client = connect(&server.address, "a").await;
+    let server = Daemon::start();
+    let client = connect_with(&server.address, "a", short_lease).await;
     let guard = write(&client, "x").await;
 
     server.signal(Signal::STOP);
@@ -103,4 +68,43 @@ fn a_client_that_pauses_for_less_than_the_lease_keeps_its_lock() {
     assert_eq!(code(&rival), Some(1));
     holder.close_stdin();
     assert_eq!(holder.end().code(), Some(0));
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn connected_client_renews_and_validity_stays_below_a_full_lease() {
+        let cluster = Cluster::with_lease(LEASE).await;
+        let guard = write(&cluster.client("a").await, "x").await;
+        let (mut previous, mut renewals) = (Duration::MAX, 0);
+        let start = Instant::now();
+        while start.elapsed() < LEASE * 3 / 2 {
+            let left = guard.valid_for().expect("the guard has a lease");
+            assert!(left <= LEASE.mul_f64(0.98) - MARGIN, "valid for {left:?}");
+            renewals += u32::from(left > previous);
+            previous = left;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        // Six renewals are due. A busy machine may delay some of them.
+        assert!((4..=7).contains(&renewals), "{renewals} renewals");
+    }
+
+    #[tokio::test]
+    async fn a_client_that_is_cut_off_blocks_others_for_one_lease_at_most() {
+        let cluster = Cluster::with_lease(LEASE).await;
+        let proxy = Proxy::to(&cluster.endpoint).await;
+        let holder = connect_with(&proxy.endpoint, "holder", long_cache).await;
+        let other = cluster.client("other").await;
+        let guard = write(&holder, "held").await;
+        drop(write(&holder, "cached").await);
+
+        proxy.set(Cable::Held);
+        let start = Instant::now();
+        let _both = (write(&other, "held").await, write(&other, "cached").await);
+        let waited = start.elapsed();
+        assert!(waited < LEASE.mul_f64(1.02) + MARGIN + SLACK, "{waited:?}");
+        assert_eq!(guard.release().await, Err(LostReason::LeaseExpired));
+        assert!(holder.rw_lock("cached").try_read_cached().is_none());
+    }
 }

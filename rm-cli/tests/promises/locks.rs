@@ -16,7 +16,7 @@ use rm_test_support::proxy::{Cable, Proxy};
 use crate::{LONG_LEASE, granted, joined, spawn_write, write};
 
 async fn two_clients() -> (Cluster, Client, Client) {
-    let cluster = Cluster::new(LONG_LEASE).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     (cluster, a, b)
 }
@@ -28,7 +28,7 @@ async fn wait_for_waiters(cluster: &Cluster, count: u64) {
 
 #[tokio::test]
 async fn cached_locks_are_acquired_and_released_without_the_server() {
-    let cluster = Cluster::new(LONG_LEASE).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = connect_with(&proxy.endpoint, "a", long_cache).await;
     let (lock, counter) = (client.rw_lock("x"), client.counter("x"));
@@ -209,7 +209,7 @@ async fn guarded_data_is_not_current_after_another_client_wrote() {
 
 #[tokio::test]
 async fn a_guard_of_a_stopped_node_reports_the_shutdown() {
-    let cluster = Cluster::new(LONG_LEASE).await;
+    let cluster = Cluster::start().await;
     let guard = granted(cluster.server.rw_lock("x").write_owned()).await;
 
     cluster.server.stop().await;
@@ -269,30 +269,12 @@ async fn conflicting_six_mode_holds_of_different_clients_get_rising_tokens() {
 }
 
 #[tokio::test]
-async fn values_cached_below_a_relay_that_stops_are_possibly_stale() {
-    let lease = Duration::from_secs(2);
-    let cluster = Cluster::new(lease).await;
-    let relay = rm_net::Node::builder().listen("127.0.0.1:0").lease(lease);
-    let relay = granted(relay.creditor(&*cluster.endpoint).start()).await;
-    until("the relay is connected", || relay.is_connected()).await;
-    let address = relay.local_addr().expect("the relay listens").to_string();
-    let below = connect_with(&address, "below", long_cache).await;
-    let written = write(&below, "x").await.set_value("new");
-    written.expect("the guard is valid");
-
-    relay.stop().await;
-    let value = write(&cluster.client("other").await, "x").await.value();
-    let value = value.expect("the guard is valid");
-    assert!(value.is_some_and(|value| value.may_be_stale()));
-}
-
-#[tokio::test]
 async fn a_rule_that_denies_reading_overrides_a_rule_that_allows_writing() {
     let allow = Rule::new(["*"], [Action::Write]).expect("a valid rule");
     let deny = Rule::new(["*"], [Action::Read]).and_then(|rule| rule.names(["secret/"]));
     let rules = Rules::new(vec![allow], vec![deny.expect("a valid rule")]);
     let rules = rules.expect("valid rules");
-    let cluster = Cluster::with(LONG_LEASE, |server| server.rules(rules)).await;
+    let cluster = Cluster::with(|server| server.rules(rules)).await;
     let client = cluster.client("a").await;
 
     drop(write(&client, "public/x").await);
@@ -317,4 +299,26 @@ async fn a_guard_is_lost_when_a_restarted_server_rejects_its_claim() {
     let _second = granted(server().rules(rules).start()).await;
     let reason = within("the loss", guard.lost()).await;
     assert_eq!(reason, LostReason::NotConfirmed);
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn values_cached_below_a_relay_that_stops_are_possibly_stale() {
+        let lease = Duration::from_secs(2);
+        let cluster = Cluster::with_lease(lease).await;
+        let relay = rm_net::Node::builder().listen("127.0.0.1:0").lease(lease);
+        let relay = granted(relay.creditor(&*cluster.endpoint).start()).await;
+        until("the relay is connected", || relay.is_connected()).await;
+        let address = relay.local_addr().expect("the relay listens").to_string();
+        let below = connect_with(&address, "below", long_cache).await;
+        let written = write(&below, "x").await.set_value("new");
+        written.expect("the guard is valid");
+
+        relay.stop().await;
+        let value = write(&cluster.client("other").await, "x").await.value();
+        let value = value.expect("the guard is valid");
+        assert!(value.is_some_and(|value| value.may_be_stale()));
+    }
 }

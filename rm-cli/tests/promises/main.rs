@@ -22,15 +22,12 @@ use std::time::Duration;
 use rm_net::Client;
 use rm_rwlock::{AcquireError, OwnedWriteGuard};
 use rm_test_support::cli::{Daemon, objects};
-use rm_test_support::net::within;
+use rm_test_support::net::{LONG_LEASE, within};
 use rm_test_support::process::Running;
 use rm_test_support::proxy::Proxy;
 use rm_test_support::wait::wait_until;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
-
-/// A lease that outlasts every test, so that no result depends on its expiry.
-const LONG_LEASE: Duration = Duration::from_secs(120);
 
 /// The scheduling delay that a test adds to a promised upper bound.
 const SLACK: Duration = Duration::from_secs(2);

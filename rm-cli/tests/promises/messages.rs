@@ -14,7 +14,7 @@ use rm_types::SemaphoreType;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-const LEASE: Duration = Duration::from_secs(60);
+const LEASE: Duration = Duration::from_secs(600);
 
 /// The behavior of a scripted server.
 #[derive(Clone, Copy)]
@@ -157,27 +157,32 @@ fn a_server_that_opens_no_session_is_not_reported_as_absent() {
 }
 
 #[cfg(feature = "etcd")]
-#[test]
-fn the_warning_about_an_unreachable_etcd_ends_when_etcd_is_back() {
-    use rm_test_support::cli::{Daemon, objects};
+mod timed {
+    use super::*;
 
-    let Some(mut etcd) = rm_net::testing::Etcd::start() else {
-        return;
-    };
-    // An etcd that is killed before its first election may never serve again.
-    drop(etcd.ctl(&["--command-timeout=60s", "get", "ready"]));
-    etcd.kill();
-    let server = Daemon::start_with(&["--coordinator", &format!("etcd={}", etcd.endpoint())]);
-    wait_until("the server has tried to reach etcd", || {
-        stderr(&server.run(&["members"])).contains("cannot be reached")
-    });
+    #[test]
+    fn the_warning_about_an_unreachable_etcd_ends_when_etcd_is_back() {
+        use rm_test_support::cli::{Daemon, objects};
 
-    etcd.start_again();
-    let start = std::time::Instant::now();
-    wait_until("the server has joined and does not warn", || {
-        let answers = objects(&server.run(&["--json", "members"]));
-        let warnings = answers.first().map(|it| &it["coordinator"]["warnings"]);
-        warnings.is_some_and(|it| it.is_array() && !it.to_string().contains("cannot be reached"))
-    });
-    assert!(start.elapsed() < Duration::from_secs(30));
+        let Some(mut etcd) = rm_net::testing::Etcd::start() else {
+            return;
+        };
+        // An etcd that is killed before its first election may never serve again.
+        drop(etcd.ctl(&["--command-timeout=60s", "get", "ready"]));
+        etcd.kill();
+        let server = Daemon::start_with(&["--coordinator", &format!("etcd={}", etcd.endpoint())]);
+        wait_until("the server has tried to reach etcd", || {
+            stderr(&server.run(&["members"])).contains("cannot be reached")
+        });
+
+        etcd.start_again();
+        let start = std::time::Instant::now();
+        wait_until("the server has joined and does not warn", || {
+            let answers = objects(&server.run(&["--json", "members"]));
+            let warnings = answers.first().map(|it| &it["coordinator"]["warnings"]);
+            warnings
+                .is_some_and(|it| it.is_array() && !it.to_string().contains("cannot be reached"))
+        });
+        assert!(start.elapsed() < Duration::from_secs(30));
+    }
 }

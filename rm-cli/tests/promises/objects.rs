@@ -46,7 +46,7 @@ fn an_operation_shares_its_shared_entities_and_no_others() {
 
 #[test]
 fn a_refused_operation_holds_none_of_its_entities() {
-    let server = Daemon::start_with_lease("120s");
+    let server = Daemon::start();
     let _running = start_operation(&server, &["--exclusive", "v1"]);
 
     let refused = run_operation(

@@ -277,7 +277,7 @@ fn a_refusal_names_the_current_holder_and_not_a_former_operation() {
 
 #[test]
 fn a_refusal_after_a_restart_blames_no_operation() {
-    let flags = ["--name", "n1", "--objects", "--lease", "120s"];
+    let flags = ["--name", "n1", "--objects"];
     let mut server = Daemon::start_with(&flags);
     let _holder = server.hold(&["-s", "cluster"], "cat");
     server.kill_and_start_again_with(&flags);

@@ -20,21 +20,6 @@ use crate::{SLACK, hold, wait_for_waiter};
 const IGNORES_SIGTERM: &str = "trap 'echo term' TERM; echo ready; while :; do sleep 1000; done";
 
 #[test]
-fn sigterm_comes_an_eighth_of_the_lease_before_sigkill() {
-    let server = Daemon::start_with_lease("8s");
-    let holder = server.hold(&["x"], IGNORES_SIGTERM);
-    assert_eq!(holder.lines.next().as_deref(), Some("ready"));
-
-    server.signal(Signal::STOP);
-    assert_eq!(holder.lines.next().as_deref(), Some("term"));
-    let terminated = Instant::now();
-    assert!(holder.errors.find("killing the command").is_some());
-    let interval = terminated.elapsed();
-    let expected = Duration::from_millis(400)..Duration::from_millis(1_900);
-    assert!(expected.contains(&interval), "{interval:?}");
-}
-
-#[test]
 fn a_command_under_nested_locks_dies_when_the_outer_lock_is_lost() {
     let server = Daemon::start();
     let inner = [&*RMCTL, "lock", "inner", "--", "sh", "-c", IGNORES_SIGTERM];
@@ -66,45 +51,11 @@ fn the_command_does_not_start_if_one_of_its_locks_was_lost_during_the_wait() {
 }
 
 #[test]
-fn a_command_runs_to_its_end_below_an_agent_with_a_longer_lease_than_the_server() {
-    let server = Daemon::start_with_lease("3s");
-    let agent = Agent::of(&server, "60s");
-    let output = agent.run(&["lock", "x", "--", "sleep", "1"]);
-    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
-}
-
-#[test]
 fn names_that_differ_only_in_unicode_normalization_are_different_locks() {
     let server = Daemon::start();
     let _holder = hold(&server, &["\u{e9}"]);
     let try_lock = |name| code(&server.run(&["lock", "-n", name, "--", "true"]));
     assert_eq!(["\u{e9}", "e\u{301}"].map(try_lock), [Some(1), Some(0)]);
-}
-
-#[test]
-fn rmctl_stops_trying_an_unresponsive_server_after_the_documented_time() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("an address").to_string();
-    let assert_gives_up = |flags: &[&str], seconds| {
-        let args = [
-            &["--endpoints", &address, "lock"],
-            flags,
-            &["x", "--", "true"],
-        ];
-        let start = Instant::now();
-        let output = finish(rmctl(&args.concat()));
-        let (waited, limit) = (start.elapsed(), Duration::from_secs(seconds));
-        assert_eq!(code(&output), Some(75), "{}", stderr(&output));
-        assert!(
-            (limit..limit + SLACK).contains(&waited),
-            "{flags:?}: {waited:?}"
-        );
-    };
-    std::thread::scope(|scope| {
-        scope.spawn(|| assert_gives_up(&["-n"], 1));
-        scope.spawn(|| assert_gives_up(&["-w", "2"], 2));
-        scope.spawn(|| assert_gives_up(&[], 5));
-    });
 }
 
 #[tokio::test]
@@ -258,5 +209,58 @@ fn a_signal_that_arrives_while_handlers_change_prevents_the_command() {
         if !is_signaled {
             return assert!(call > 1, "strace sent no signal");
         }
+    }
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn sigterm_comes_an_eighth_of_the_lease_before_sigkill() {
+        let server = Daemon::start_with_lease("8s");
+        let holder = server.hold(&["x"], IGNORES_SIGTERM);
+        assert_eq!(holder.lines.next().as_deref(), Some("ready"));
+
+        server.signal(Signal::STOP);
+        assert_eq!(holder.lines.next().as_deref(), Some("term"));
+        let terminated = Instant::now();
+        assert!(holder.errors.find("killing the command").is_some());
+        let interval = terminated.elapsed();
+        let expected = Duration::from_millis(400)..Duration::from_millis(1_900);
+        assert!(expected.contains(&interval), "{interval:?}");
+    }
+
+    #[test]
+    fn a_command_runs_to_its_end_below_an_agent_with_a_longer_lease_than_the_server() {
+        let server = Daemon::start_with_lease("3s");
+        let agent = Agent::of(&server);
+        let output = agent.run(&["lock", "x", "--", "sleep", "1"]);
+        assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+    }
+
+    #[test]
+    fn rmctl_stops_trying_an_unresponsive_server_after_the_documented_time() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("an address").to_string();
+        let assert_gives_up = |flags: &[&str], seconds| {
+            let args = [
+                &["--endpoints", &address, "lock"],
+                flags,
+                &["x", "--", "true"],
+            ];
+            let start = Instant::now();
+            let output = finish(rmctl(&args.concat()));
+            let (waited, limit) = (start.elapsed(), Duration::from_secs(seconds));
+            assert_eq!(code(&output), Some(75), "{}", stderr(&output));
+            assert!(
+                (limit..limit + SLACK).contains(&waited),
+                "{flags:?}: {waited:?}"
+            );
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(|| assert_gives_up(&["-n"], 1));
+            scope.spawn(|| assert_gives_up(&["-w", "2"], 2));
+            scope.spawn(|| assert_gives_up(&[], 5));
+        });
     }
 }

@@ -15,7 +15,7 @@ use rm_dlm::{DlmLock, Mode};
 mod values;
 
 /// A timeout so long that it expires only if a test hangs.
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn manager() -> Manager {
     manager_of(&domain())

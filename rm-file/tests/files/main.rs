@@ -20,7 +20,7 @@ mod other_programs;
 mod queue;
 
 /// A timeout so long that it expires only if a test hangs.
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const MS: Duration = Duration::from_millis(1);
 
 fn file() -> (TempDir, PathBuf) {

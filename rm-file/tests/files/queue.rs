@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, symlink};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rm_file::{DescriptorLock, LockKind, Pending};
 use rm_test_support::wait::wait_at_most;
@@ -229,39 +229,6 @@ fn frozen_waiter_does_not_keep_later_waiters_from_the_head() {
 }
 
 #[test]
-fn overlapping_readers_do_not_starve_a_writer() {
-    let (_folder, path) = file();
-    let is_over = AtomicBool::new(false);
-    let has_read: [AtomicBool; 4] = Default::default();
-    thread::scope(|scope| {
-        for (number, has_read) in (0_u32..).zip(&has_read) {
-            let (lock, is_over) = (FileLock::new(&path), &is_over);
-            scope.spawn(move || {
-                thread::sleep(5 * number * MS);
-                while !is_over.load(Ordering::Relaxed) {
-                    let guard = lock.read().blocking().expect("granted");
-                    has_read.store(true, Ordering::Relaxed);
-                    thread::sleep(20 * MS);
-                    drop(guard);
-                }
-            });
-        }
-        let lock = FileLock::new(&path);
-        wait_at_most(TIMEOUT, "each reader has had the lock", || {
-            has_read.iter().all(|flag| flag.load(Ordering::Relaxed))
-        });
-        let begun = Instant::now();
-        for _ in 0..5 {
-            drop(lock.write().blocking().expect("granted"));
-            let timed = lock.write().timeout(TIMEOUT).blocking();
-            drop(timed.expect("granted in time"));
-        }
-        is_over.store(true, Ordering::Relaxed);
-        assert!(begun.elapsed() < TIMEOUT, "{:?}", begun.elapsed());
-    });
-}
-
-#[test]
 fn stale_queue_file_does_not_block_requests() {
     let (_folder, path) = file();
     let queue = leave_queue_file(&path);
@@ -364,5 +331,43 @@ fn canceled_request_does_not_block_the_next() {
         }
         drop((waiting, guard));
         assert!(!is_busy(&lock, Mode::Write), "round {round}");
+    }
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn overlapping_readers_do_not_starve_a_writer() {
+        let (_folder, path) = file();
+        let is_over = AtomicBool::new(false);
+        let has_read: [AtomicBool; 4] = Default::default();
+        thread::scope(|scope| {
+            for (number, has_read) in (0_u32..).zip(&has_read) {
+                let (lock, is_over) = (FileLock::new(&path), &is_over);
+                scope.spawn(move || {
+                    thread::sleep(5 * number * MS);
+                    while !is_over.load(Ordering::Relaxed) {
+                        let guard = lock.read().blocking().expect("granted");
+                        has_read.store(true, Ordering::Relaxed);
+                        thread::sleep(20 * MS);
+                        drop(guard);
+                    }
+                });
+            }
+            let lock = FileLock::new(&path);
+            wait_at_most(TIMEOUT, "each reader has had the lock", || {
+                has_read.iter().all(|flag| flag.load(Ordering::Relaxed))
+            });
+            let begun = Instant::now();
+            for _ in 0..5 {
+                drop(lock.write().blocking().expect("granted"));
+                let timed = lock.write().timeout(TIMEOUT).blocking();
+                drop(timed.expect("granted in time"));
+            }
+            is_over.store(true, Ordering::Relaxed);
+            let elapsed = begun.elapsed();
+            assert!(elapsed < Duration::from_secs(20), "{elapsed:?}");
+        });
     }
 }

@@ -8,7 +8,7 @@ use rm_test_support::net::{Cluster, connect, text, until_async, within};
 
 #[tokio::test]
 async fn timeout_names_a_holder_from_before_the_restart() {
-    let cluster = Cluster::new(Duration::from_secs(60)).await;
+    let cluster = Cluster::start().await;
     let dir = tempfile::tempdir().expect("a directory");
     let socket = format!("unix:{}/agent", dir.path().display());
     let start_agent = || {

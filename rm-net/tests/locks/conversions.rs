@@ -1,15 +1,11 @@
 //! Tests of conversions whose descriptions travel through a relay and a server.
 
-use std::time::Duration;
-
 use rm_core::credit::Credit as _;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
 use rm_net::{AcquireError, Client, Node};
 use rm_test_support::net::{Cluster, until, within};
 use rm_types::Ids;
-
-const LEASE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Rows;
@@ -36,7 +32,7 @@ fn rows(first: u64, count: u64) -> Ids {
 /// Lets a holder of 10,000 rows add the row `added`, while an older conversion of as many rows waits
 /// for its hold.
 async fn add_row(added: u64) -> Result<(), AcquireError> {
-    let cluster = Cluster::with(LEASE, |server| server.register(Rows)).await;
+    let cluster = Cluster::with(|server| server.register(Rows)).await;
     let relay = Node::builder().register(Rows).listen("127.0.0.1:0");
     let relay = relay
         .creditor(&cluster.endpoint)

@@ -6,12 +6,9 @@ use rm_net::AcquireError;
 use rm_net::dlm::Mode;
 use rm_test_support::net::{Cluster, connect, within};
 
-/// A lease that outlasts every test.
-const LEASE: Duration = Duration::from_secs(60);
-
 #[tokio::test]
 async fn concurrent_holds_follow_the_classic_compatibility_table() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let one = connect(&cluster.endpoint, "one").await;
     let other = connect(&cluster.endpoint, "other").await;
     for first in Mode::ALL {
@@ -29,7 +26,7 @@ async fn concurrent_holds_follow_the_classic_compatibility_table() {
 
 #[tokio::test]
 async fn value_written_in_pw_is_readable_by_another_client() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let one = connect(&cluster.endpoint, "one").await;
     let other = connect(&cluster.endpoint, "other").await;
     let (writes, reads) = (one.dlm_lock("vg0"), other.dlm_lock("vg0"));
@@ -62,7 +59,7 @@ async fn value_written_in_pw_is_readable_by_another_client() {
 
 #[tokio::test]
 async fn conversion_waits_for_another_client_and_precedes_a_new_request() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let one = connect(&cluster.endpoint, "one").await;
     let other = connect(&cluster.endpoint, "other").await;
     let (here, there) = (one.dlm_lock("lv0"), other.dlm_lock("lv0"));
@@ -71,7 +68,7 @@ async fn conversion_waits_for_another_client_and_precedes_a_new_request() {
         .lock(Mode::Pr)
         .await
         .expect("PR is compatible with PR");
-    let mut late = Box::pin(there.lock_owned(Mode::Ex).timeout(Duration::from_secs(60)));
+    let mut late = Box::pin(there.lock_owned(Mode::Ex).timeout(Duration::from_secs(600)));
     let converted = async {
         tokio::select! {
             done = guard.convert(Mode::Pw) => done,
@@ -96,7 +93,7 @@ async fn conversion_waits_for_another_client_and_precedes_a_new_request() {
 
 #[tokio::test]
 async fn conversion_in_turn_waits_behind_a_request_that_its_hold_does_not_block() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let one = connect(&cluster.endpoint, "one").await;
     let other = connect(&cluster.endpoint, "other").await;
     let (here, there) = (one.dlm_lock("lv0"), other.dlm_lock("lv0"));
@@ -112,7 +109,7 @@ async fn conversion_in_turn_waits_behind_a_request_that_its_hold_does_not_block(
 
 #[tokio::test]
 async fn last_written_value_wins_despite_an_intervening_reader() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let one = connect(&cluster.endpoint, "one").await;
     let other = connect(&cluster.endpoint, "other").await;
     let (writes, reads) = (one.dlm_lock("vg0"), other.dlm_lock("vg0"));

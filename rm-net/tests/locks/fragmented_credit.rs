@@ -1,7 +1,5 @@
 //! Tests of custom types whose credit is scattered into many pieces.
 
-use std::time::Duration;
-
 use rm_core::credit::{Credit, Malformed, Opaque};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
@@ -13,7 +11,6 @@ use rm_types::{Ids, OwnedLockGuard};
 
 use crate::pool::Pool;
 
-const LEASE: Duration = Duration::from_secs(60);
 const SLOTS: u64 = 1_000;
 
 /// A set that takes `BYTES` bytes for each range, and whose decoder accepts `RANGES` ranges.
@@ -92,7 +89,7 @@ struct Pair<T> {
 
 impl<T: ResourceType> Pair<T> {
     async fn new(resource_type: T) -> Self {
-        let cluster = Cluster::with(LEASE, |server| server.register(resource_type.clone())).await;
+        let cluster = Cluster::with(|server| server.register(resource_type.clone())).await;
         let connect = async || {
             cluster
                 .client_with("client", |builder| builder.register(resource_type.clone()))

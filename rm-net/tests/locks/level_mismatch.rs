@@ -1,7 +1,6 @@
 //! Tests of nodes whose types have the same ID and capital, but another `Level`.
 
 use core::marker::PhantomData;
-use core::time::Duration;
 
 use rm_core::access::{Access, Action, Rule, Rules};
 use rm_core::credit::{InClass, Level, Units};
@@ -11,8 +10,6 @@ use rm_net::{AcquireError, Client, Node};
 use rm_test_support::net::{Cluster, connect_with, within};
 use rm_types::Ids;
 use tokio::task::JoinSet;
-
-const LEASE: Duration = Duration::from_secs(60);
 
 const WAITERS: usize = 300;
 
@@ -49,7 +46,7 @@ async fn client_of(endpoint: &str, resource_type: impl ResourceType) -> Client {
 
 /// Starts a server with the plain type.
 async fn server() -> Cluster {
-    Cluster::with(LEASE, |server| server.register(PLAIN)).await
+    Cluster::with(|server| server.register(PLAIN)).await
 }
 
 async fn agent_of(cluster: &Cluster, resource_type: impl ResourceType) -> (Node, String) {
@@ -105,7 +102,7 @@ async fn newer_client_gets_a_mismatch() {
 
 #[tokio::test]
 async fn older_client_gets_a_mismatch() {
-    let cluster = Cluster::with(LEASE, |server| server.register(CLASSIFIED)).await;
+    let cluster = Cluster::with(|server| server.register(CLASSIFIED)).await;
     assert_mismatch(&cluster.endpoint, PLAIN, Units(1), 1, "server").await;
 }
 
@@ -113,7 +110,7 @@ async fn older_client_gets_a_mismatch() {
 async fn client_that_may_only_read_gets_a_mismatch() {
     let read = Rule::new(["*"], [Action::Read]).expect("a rule");
     let rules = Rules::new(vec![read], vec![]).expect("rules");
-    let cluster = Cluster::with(LEASE, |server| server.register(PLAIN).rules(rules)).await;
+    let cluster = Cluster::with(|server| server.register(PLAIN).rules(rules)).await;
     assert_classified_mismatch(&cluster.endpoint, 1, "server").await;
 }
 
@@ -159,7 +156,7 @@ impl<L: Level<Ids>> ResourceType for Slots<L> {
 
 #[tokio::test]
 async fn mismatch_of_growing_credit_is_not_taken_for_a_size_limit() {
-    let cluster = Cluster::with(LEASE, |server| server.register(Slots::<Ids>(PhantomData))).await;
+    let cluster = Cluster::with(|server| server.register(Slots::<Ids>(PhantomData))).await;
     let (slots, level) = (Slots(PhantomData), InClass::any(Ids::range(0, 1)));
     assert_mismatch::<Slots<InClass<Ids>>>(&cluster.endpoint, slots, level, 1, "server").await;
 }

@@ -8,7 +8,7 @@ use rm_test_support::net::{Cluster, Raw, connect, long_cache, until, welcome, wi
 use rm_types::byte_range::OwnedGuard;
 use tokio::net::TcpListener;
 
-const LEASE: Duration = Duration::from_secs(60);
+const LEASE: Duration = Duration::from_secs(600);
 
 /// The length of each range and of each gap. Large numbers make the encoding long.
 const BLOCK: u64 = 1 << 50;
@@ -37,7 +37,7 @@ async fn is_free(client: &Client, block: u64) -> bool {
 
 #[tokio::test]
 async fn one_of_many_ranges_is_recalled_without_the_others() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let holder = cluster.client("holder").await;
     let other = cluster.client("other").await;
     let mut guards = hold_many(&holder, &other).await;
@@ -50,7 +50,7 @@ async fn one_of_many_ranges_is_recalled_without_the_others() {
 
 #[tokio::test]
 async fn wide_reader_is_granted_after_the_last_overlapping_release() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let holder = cluster.client("holder").await;
     let other = cluster.client("other").await;
     let mut guards = hold_many(&holder, &other).await;
@@ -70,7 +70,7 @@ async fn many_ranges_are_claimed_after_a_server_restart() {
         server,
         endpoint,
         dir,
-    } = Cluster::new(LEASE).await;
+    } = Cluster::start().await;
     let holder = connect(&endpoint, "holder").await;
     let other = connect(&endpoint, "other").await;
     let guards = hold_many(&holder, &other).await;
@@ -127,7 +127,7 @@ async fn client_of_an_old_server_keeps_the_old_limit() {
 
 #[tokio::test]
 async fn deadlock_probes_skip_requests_for_other_ranges() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let (ours, theirs) = (a.byte_range("file"), b.byte_range("file"));
     let _rest = ours.write(2..).await.expect("free");
@@ -155,7 +155,7 @@ async fn deadlock_probes_skip_requests_for_other_ranges() {
 /// The wide request asks the server only for byte 1, but reserves its cached byte 0 too.
 #[tokio::test]
 async fn cycle_through_a_partly_cached_request_is_detected() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let a = cluster.client_with("a", long_cache).await;
     let b = cluster.client_with("b", long_cache).await;
     let (ours, theirs) = (a.byte_range("file"), b.byte_range("file"));

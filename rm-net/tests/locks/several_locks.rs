@@ -20,7 +20,7 @@ struct Blocked {
 
 impl Blocked {
     async fn by(held: &[&str]) -> Self {
-        let cluster = Cluster::new(Duration::from_secs(3_600)).await;
+        let cluster = Cluster::start().await;
         let holder = cluster.client("holder").await;
         let mut guards = Vec::new();
         for name in held {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use nix::sys::signal::Signal;
-use rm_test_support::net::{Cluster, TIMEOUT};
+use rm_test_support::net::Cluster;
 
 /// Returns a thread's name, and whether it blocks `SIGTERM`.
 fn name_and_mask(thread: &Path) -> Option<(String, bool)> {
@@ -19,7 +19,7 @@ fn name_and_mask(thread: &Path) -> Option<(String, bool)> {
 
 #[tokio::test]
 async fn only_the_threads_of_the_library_block_signals() {
-    let cluster = Cluster::new(TIMEOUT).await;
+    let cluster = Cluster::start().await;
     let _client = cluster.client("a").await;
     let threads = fs::read_dir("/proc/self/task").expect("procfs").flatten();
     let threads: Vec<_> = threads.filter_map(|it| name_and_mask(&it.path())).collect();

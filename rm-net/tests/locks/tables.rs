@@ -68,7 +68,7 @@ fn table_of<T: ConflictTable>() -> ModeTable {
 /// Starts a server that declares `table`, and connects two clients that have the type `T`.
 async fn connect<T: ConflictTable>(table: &ModeTable) -> (Cluster, [Client; 2]) {
     let declared = DeclaredType::new(TypeId(6_000), T::NAME, table).expect("valid");
-    let cluster = Cluster::with(Duration::from_secs(10), |it| it.register(declared)).await;
+    let cluster = Cluster::with(|it| it.register(declared)).await;
     let client = || cluster.client_with("client", |builder| builder.register(T::default()));
     let clients = [client().await, client().await];
     (cluster, clients)

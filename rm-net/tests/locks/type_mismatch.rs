@@ -1,7 +1,6 @@
 //! Tests of a client and a server whose resource types differ. The request fails with an
 //! explanation, and nothing else is affected.
 
-use core::time::Duration;
 use rm_test_support::net::Cluster;
 
 use rm_core::id::{ResourceKey, TypeId};
@@ -12,12 +11,10 @@ use rm_types::Units;
 
 use crate::seats::{Seats, Train};
 
-const LEASE: Duration = Duration::from_secs(10);
-
 /// Connects a client whose `Train` type has two seats, and returns the error that it gets from the
 /// server. Also checks that the client keeps a lock that it already holds.
 async fn refused_by(server: impl FnOnce(NodeBuilder) -> NodeBuilder) -> String {
-    let cluster = Cluster::with(LEASE, server).await;
+    let cluster = Cluster::with(server).await;
     let builder = Client::builder().endpoint(&cluster.endpoint);
     let client = builder.register(Train { seats: 2 }).connect().await;
     let client = client.expect("connected");
@@ -84,7 +81,7 @@ impl ResourceType for Pools {
 /// Requests the small pool and another pool, and returns both results. `here` is the size of the
 /// small pool on the client, and `there` is its size on the server.
 async fn asked(here: u64, there: u64) -> [Result<(), String>; 2] {
-    let cluster = Cluster::with(LEASE, |server| server.register(Pools { small: there })).await;
+    let cluster = Cluster::with(|server| server.register(Pools { small: there })).await;
     let builder = Client::builder().endpoint(&cluster.endpoint);
     let client = builder.register(Pools { small: here }).connect().await;
     let client = client.expect("connected");
@@ -150,7 +147,7 @@ impl ResourceType for Racks {
 
 #[tokio::test]
 async fn long_capitals_are_compared_for_each_name() {
-    let cluster = Cluster::with(LEASE, |server| server.register(Racks { default: 8 })).await;
+    let cluster = Cluster::with(|server| server.register(Racks { default: 8 })).await;
     let builder = Client::builder().endpoint(&cluster.endpoint);
     let client = builder.register(Racks { default: 4 }).connect().await;
     let client = client.expect("connected");

@@ -12,21 +12,20 @@ use rm_net::dlm::CounterError;
 use rm_net::{Client, Node};
 use rm_test_support::net::process::Process;
 use rm_test_support::net::{
-    Cluster, assert_no_panics, connect, connect_with, long_cache, until, within,
+    Cluster, LONG_LEASE, assert_no_panics, connect, connect_with, long_cache, short_lease, until,
+    within,
 };
 use rm_test_support::proxy::{Cable, Proxy};
 use rm_types::AcquireError;
 use rustix::process::Signal;
 
-/// A duration that outlasts every test. No test may depend on its expiry.
-const LONG: Duration = Duration::from_secs(60);
 /// A lease for tests that wait for it to expire.
 const SHORT: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_never_exceed_the_units_of_a_semaphore() {
     const UNITS: u64 = 5;
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let in_use = Arc::new(AtomicU64::new(0));
     let mut tasks = Vec::new();
     for name in ["a", "b", "c"] {
@@ -59,7 +58,7 @@ async fn clients_never_exceed_the_units_of_a_semaphore() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refilled_quota_becomes_available_to_another_client() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let (quota_a, quota_b) = (a.semaphore("bytes", 10), b.semaphore("bytes", 10));
     quota_a.consume(7).await.expect("granted");
@@ -86,7 +85,7 @@ async fn refilled_quota_becomes_available_to_another_client() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn semaphores_with_different_unit_counts_are_independent() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let (four, five) = (a.semaphore("slots", 4), b.semaphore("slots", 5));
     let all = four.acquire(4).await.expect("granted");
@@ -96,10 +95,10 @@ async fn semaphores_with_different_unit_counts_are_independent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn units_held_or_consumed_by_a_lost_client_are_reclaimed() {
-    let cluster = Cluster::new(SHORT).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let a = connect(&proxy.endpoint, "a").await;
     let b = cluster.client("b").await;
+    let a = connect_with(&proxy.endpoint, "a", short_lease).await;
     let (slots_a, slots_b) = (a.semaphore("slots", 4), b.semaphore("slots", 4));
     let permit = slots_a.acquire(1).await.expect("granted");
     slots_a.consume(3).await.expect("granted");
@@ -121,7 +120,7 @@ async fn units_held_or_consumed_by_a_lost_client_are_reclaimed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_writers_of_overlapping_ranges_block_each_other() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let (file_a, file_b) = (a.byte_range("file"), b.byte_range("file"));
     let mut first = file_a.write(0..100).await.expect("granted");
@@ -175,7 +174,7 @@ impl Seen {
 /// Starts an in-process server on the data directory `dir`.
 async fn start(dir: &Path) -> (Node, String) {
     let server = Node::builder().listen("127.0.0.1:0").data_dir(dir);
-    let server = server.lease(SHORT).start().await.expect("started");
+    let server = server.lease(LONG_LEASE).start().await.expect("started");
     let endpoint = server
         .local_addr()
         .expect("the server is listening")
@@ -205,10 +204,10 @@ async fn ids_are_unique_across_clients_and_server_restarts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disconnected_client_allocates_cached_ids_without_duplicates() {
-    let cluster = Cluster::new(SHORT).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let a = connect(&proxy.endpoint, "a").await;
     let b = cluster.client("b").await;
+    let a = connect_with(&proxy.endpoint, "a", short_lease).await;
     let mut seen = Seen::default();
     // Client `a` is lent more IDs than it requests, because there is no contention.
     seen.take(&a, 3).await;
@@ -238,37 +237,8 @@ async fn disconnected_client_allocates_cached_ids_without_duplicates() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sequence_increases_across_clients_and_server_stops_and_crashes() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let mut last = 0;
-    for life in 0..4 {
-        let mut server = Process::server(dir.path(), SHORT);
-        let endpoint: String = server.heard("listens").await;
-        let (a, b) = (connect(&endpoint, "a").await, connect(&endpoint, "b").await);
-        for turn in 0..20 {
-            let client = if turn % 3 == 0 { &a } else { &b };
-            let next = client.sequence("log");
-            let next = within("the next number", next.next()).await.expect("given");
-            assert!(
-                next > last,
-                "incarnation {life}, turn {turn}: {next} after {last}"
-            );
-            last = next;
-        }
-        // In every second round, the server is killed while clients are connected and may hold
-        // valid leases.
-        if life % 2 == 0 {
-            a.close().await;
-            b.close().await;
-        }
-        server.signal(Signal::KILL);
-        server.ended().await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_counter_increments_return_unique_values() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let mut all = Vec::new();
     for name in ["a", "b", "c"] {
         let client = cluster.client(name).await;
@@ -295,10 +265,13 @@ async fn concurrent_counter_increments_return_unique_values() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn counter_is_in_doubt_when_its_last_writer_is_lost() {
-    let cluster = Cluster::new(SHORT).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let a = connect_with(&proxy.endpoint, "a", long_cache).await;
     let b = cluster.client("b").await;
+    let a = connect_with(&proxy.endpoint, "a", |builder| {
+        short_lease(long_cache(builder))
+    })
+    .await;
     let (counter_a, counter_b) = (a.counter("commits"), b.counter("commits"));
     assert_eq!(counter_a.add(1).await.expect("granted"), 1);
     assert_eq!(counter_b.add(1).await.expect("granted"), 2);
@@ -315,4 +288,37 @@ async fn counter_is_in_doubt_when_its_last_writer_is_lost() {
     );
     assert_eq!(counter_b.at_least(100).await.expect("granted"), 100);
     assert_eq!(counter_b.add(1).await.expect("not in doubt"), 101);
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn sequence_increases_across_clients_and_server_stops_and_crashes() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut last = 0;
+        for life in 0..4 {
+            let mut server = Process::server(dir.path(), SHORT);
+            let endpoint: String = server.heard("listens").await;
+            let (a, b) = (connect(&endpoint, "a").await, connect(&endpoint, "b").await);
+            for turn in 0..20 {
+                let client = if turn % 3 == 0 { &a } else { &b };
+                let next = client.sequence("log");
+                let next = within("the next number", next.next()).await.expect("given");
+                assert!(
+                    next > last,
+                    "incarnation {life}, turn {turn}: {next} after {last}"
+                );
+                last = next;
+            }
+            // In every second round, the server is killed while clients are connected and may hold
+            // valid leases.
+            if life % 2 == 0 {
+                a.close().await;
+                b.close().await;
+            }
+            server.signal(Signal::KILL);
+            server.ended().await;
+        }
+    }
 }

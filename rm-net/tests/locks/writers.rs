@@ -1,11 +1,7 @@
 //! Observation of a lock's writer.
 
-use std::time::Duration;
-
 use rm_net::{AcquireError, Node};
 use rm_test_support::net::{Cluster, connect, within};
-
-const LEASE: Duration = Duration::from_secs(15);
 
 async fn relay_of(cluster: &Cluster, name: &str) -> (Node, String) {
     let builder = Node::builder().name(name).listen("127.0.0.1:0");
@@ -16,7 +12,7 @@ async fn relay_of(cluster: &Cluster, name: &str) -> (Node, String) {
 
 #[tokio::test]
 async fn cached_or_shared_lock_has_no_writer() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let (lock, observer) = (
         cluster.client("a").await.rw_lock("x"),
         cluster.client("b").await,
@@ -30,7 +26,7 @@ async fn cached_or_shared_lock_has_no_writer() {
 
 #[tokio::test]
 async fn writer_on_the_fast_path_is_seen_by_clients_and_by_the_server() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let lock = cluster.client("a").await.rw_lock("x");
     drop(lock.write().await.unwrap());
     let guard = lock.write().await.unwrap();
@@ -46,7 +42,7 @@ async fn writer_on_the_fast_path_is_seen_by_clients_and_by_the_server() {
 
 #[tokio::test]
 async fn follower_behind_a_relay_sees_each_leader_behind_another() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let near = relay_of(&cluster, "near").await;
     let far = relay_of(&cluster, "far").await;
     let followed = connect(&near.1, "follower").await.rw_lock("x");
@@ -67,7 +63,7 @@ async fn follower_behind_a_relay_sees_each_leader_behind_another() {
 
 #[tokio::test]
 async fn stopped_server_is_not_reported_as_no_writer() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let (_relay, address) = relay_of(&cluster, "relay").await;
     let locks = [cluster.client("a").await, connect(&address, "b").await].map(|it| it.rw_lock("x"));
     let _guard = locks[0].write().await.unwrap();

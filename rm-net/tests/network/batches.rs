@@ -12,7 +12,7 @@ use rm_test_support::net::{Raw, all, grant, item, welcome};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-const LEASE: Duration = Duration::from_secs(60);
+const LEASE: Duration = Duration::from_secs(600);
 
 /// Returns a client and the raw connection on which the test acts as its server. The client runs on
 /// the test's thread, so that its tasks are scheduled in a known order.

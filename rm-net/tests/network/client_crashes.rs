@@ -29,7 +29,7 @@ impl Host {
         let private = DirBuilder::new().mode(0o700).create(dir.path().join("rm"));
         private.expect("created");
         let socket = format!("unix:{}/rm/agent.sock", dir.path().display());
-        let cluster = Cluster::with(LEASE, |server| server.listen(&socket)).await;
+        let cluster = Cluster::with(|server| server.listen(&socket)).await;
         Self {
             cluster,
             socket,

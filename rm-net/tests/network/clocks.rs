@@ -10,7 +10,7 @@ use rm_net::clock::stamp_now;
 use rm_test_support::net::{Cluster, Raw, all, connect, item, until, want, welcome};
 use tokio::net::TcpListener;
 
-const LEASE: Duration = Duration::from_secs(60);
+const LEASE: Duration = Duration::from_secs(600);
 const MINUTE: u64 = 60_000_000_000;
 
 /// Returns the timestamp of a client's first request to a server whose packets carry `stamp` and
@@ -62,7 +62,7 @@ async fn client_uses_its_own_clock_with_a_server_of_an_earlier_release() {
 
 #[tokio::test]
 async fn waiter_with_a_future_timestamp_goes_ahead_of_later_requests() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let holder = cluster.client("holder").await;
     let guard = holder.rw_lock("x").write_owned().await.expect("free");
     let waiters = |count| {
@@ -92,7 +92,7 @@ async fn waiter_with_a_future_timestamp_goes_ahead_of_later_requests() {
 
 #[tokio::test]
 async fn largest_timestamp_of_a_client_does_not_stop_the_service_time() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let mut raw = cluster.session(b"end of time").await;
     raw.stamp = Stamp(u64::MAX);
     raw.items(1, vec![item(b"x", want(1, all()))]).await;

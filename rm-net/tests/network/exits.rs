@@ -32,7 +32,7 @@ async fn assert_writable(cluster: &Cluster) {
 
 #[tokio::test]
 async fn killed_reader_blocks_no_other_reader() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     service(&cluster, "read and stay")
         .await
         .signal(Signal::KILL);
@@ -49,7 +49,7 @@ async fn killed_reader_blocks_no_other_reader() {
 async fn unreachable_reader_blocks_no_reader_in_another_mode() {
     use rm_net::dlm::Mode::{Cr, Pr};
 
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let gone = connect(&proxy.endpoint, "gone").await;
     let reader = cluster.client("reader").await;
@@ -106,7 +106,7 @@ async fn write_and_end_runtime<T: Send + 'static>(
 
 #[tokio::test]
 async fn end_of_the_runtime_frees_no_lock_whose_guard_is_alive() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let _guard = write_and_end_runtime(&cluster, "y".into(), |_, guard| guard).await;
 
     assert_writable(&cluster).await;
@@ -115,7 +115,7 @@ async fn end_of_the_runtime_frees_no_lock_whose_guard_is_alive() {
 
 #[tokio::test]
 async fn end_of_the_runtime_returns_the_idle_credit_of_a_holder() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     for round in 0..RUNTIME_ENDS {
         let _guard = write_and_end_runtime(&cluster, format!("y{round}"), |_, guard| guard).await;
         assert_writable(&cluster).await;
@@ -124,7 +124,7 @@ async fn end_of_the_runtime_returns_the_idle_credit_of_a_holder() {
 
 #[tokio::test]
 async fn end_of_the_runtime_returns_the_credit_of_a_live_client() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     for _ in 0..RUNTIME_ENDS {
         let _client = write_and_end_runtime(&cluster, "y".into(), |client, _| client).await;
         assert_writable(&cluster).await;
@@ -133,7 +133,7 @@ async fn end_of_the_runtime_returns_the_credit_of_a_live_client() {
 
 #[tokio::test]
 async fn end_of_the_runtime_returns_the_credit_of_a_dropped_client() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     for _ in 0..RUNTIME_ENDS {
         write_and_end_runtime(&cluster, "y".into(), |_, _| ()).await;
         assert_writable(&cluster).await;
@@ -142,14 +142,14 @@ async fn end_of_the_runtime_returns_the_credit_of_a_dropped_client() {
 
 #[tokio::test]
 async fn exit_returns_the_credit_of_a_leaked_client() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     service(&cluster, "write").await.ended().await;
     assert_writable(&cluster).await;
 }
 
 #[tokio::test]
 async fn exit_with_a_guard_returns_only_idle_credit() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     service(&cluster, "hold").await.ended().await;
     assert_writable(&cluster).await;
 
@@ -159,7 +159,7 @@ async fn exit_with_a_guard_returns_only_idle_credit() {
 
 #[tokio::test]
 async fn exit_fails_the_request_of_another_thread_only_after_a_delay() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let _guard = cluster.server.rw_lock("x").write_owned().await;
 
     let mut exiting = Process::exiting_with_waiter(&cluster.endpoint);
@@ -190,7 +190,7 @@ fn is_cached(client: &Client, name: &str) -> bool {
 
 #[tokio::test]
 async fn only_credit_that_was_used_once_is_returned_soon() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client("default").await;
     use_until_returned(&client, &["twice", "twice"], "once").await;
     assert_eq!(
@@ -201,7 +201,7 @@ async fn only_credit_that_was_used_once_is_returned_soon() {
 
 #[tokio::test]
 async fn lock_that_is_used_again_after_its_return_stays_cached() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client("default").await;
     use_until_returned(&client, &[], "periodic").await;
     use_until_returned(&client, &["periodic"], "once").await;
@@ -213,7 +213,7 @@ async fn lock_that_is_used_again_after_its_return_stays_cached() {
 
 #[tokio::test]
 async fn explicit_cache_time_applies_to_a_first_use() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let explicit = cluster
         .client_with("explicit", |builder| builder.cache_for(LEASE))
         .await;

@@ -14,7 +14,7 @@ async fn use_lock(client: &Client, name: &str) {
 
 /// Returns a client that has used each of many locks `uses` times before another client took it.
 async fn after_handovers(uses: usize) -> (Cluster, Client) {
-    let cluster = Cluster::new(Duration::from_secs(60)).await;
+    let cluster = Cluster::start().await;
     let first = cluster.client_with("first", long_cache).await;
     let second = cluster.client("second").await;
     for name in (0..LOCKS).map(|number| format!("order/{number}")) {
@@ -40,7 +40,7 @@ async fn credit_is_returned_without_a_recall_once_caching_has_proved_useless() {
 
 #[tokio::test]
 async fn cached_locks_that_nobody_needs_do_not_delay_that_decision() {
-    let cluster = Cluster::new(Duration::from_secs(60)).await;
+    let cluster = Cluster::start().await;
     let first = cluster.client_with("first", long_cache).await;
     let second = cluster.client("second").await;
     for number in 0..LOCKS {
@@ -72,7 +72,7 @@ async fn locks_that_are_reused_need_no_extra_request() {
 
 #[tokio::test]
 async fn tokens_increase_across_returns_that_evict_the_lock() {
-    let cluster = Cluster::new(Duration::from_secs(60)).await;
+    let cluster = Cluster::start().await;
     let mut tokens = Vec::new();
     for _ in 0..3 {
         let client = cluster
@@ -86,7 +86,7 @@ async fn tokens_increase_across_returns_that_evict_the_lock() {
 
 #[tokio::test]
 async fn relay_keeps_only_the_locks_that_recur() {
-    let cluster = Cluster::new(Duration::from_secs(60)).await;
+    let cluster = Cluster::start().await;
     let relay = Node::builder().name("relay").listen("127.0.0.1:0");
     let relay = relay
         .creditor(&cluster.endpoint)

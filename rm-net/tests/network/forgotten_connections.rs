@@ -1,16 +1,11 @@
 //! Tests of a connection that a gateway forgets without closing it.
 
-use std::time::Duration;
-
 use rm_test_support::net::{Cluster, connect, connect_with, long_cache, until, within};
 use rm_test_support::proxy::Proxy;
 
-/// A lease whose renewals would reveal nothing within a test's timeout.
-const LEASE: Duration = Duration::from_secs(600);
-
 #[tokio::test]
 async fn unanswered_request_is_repeated_on_a_new_connection() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = connect(&proxy.endpoint, "a").await;
     let held = client.rw_lock("held").write_owned().await.expect("free");
@@ -21,7 +16,7 @@ async fn unanswered_request_is_repeated_on_a_new_connection() {
 
 #[tokio::test]
 async fn waiter_notices_that_its_connection_is_forgotten() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let holder = cluster.client("holder").await;
     let guard = holder.rw_lock("x").write_owned().await.expect("free");
     let proxy = Proxy::to(&cluster.endpoint).await;
@@ -44,7 +39,7 @@ async fn waiter_notices_that_its_connection_is_forgotten() {
 /// A process may exit as soon as it has dropped its client, so no task may keep the client alive.
 #[tokio::test]
 async fn client_dropped_right_after_a_resumption_disconnects_immediately() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = connect_with(&proxy.endpoint, "a", long_cache).await;
     let domain = client.domain().downgrade();

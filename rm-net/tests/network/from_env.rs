@@ -7,8 +7,6 @@ use rm_test_support::net::process::Process;
 use rm_test_support::net::{Cluster, within};
 use rm_test_support::pki::{CertificateAuthority, Good, Pki};
 
-const LEASE: Duration = Duration::from_secs(60);
-
 async fn outcome_with(variables: &[(&str, &str)]) -> String {
     Process::service(variables, "write").heard("outcome").await
 }
@@ -46,7 +44,7 @@ async fn client_reads_its_certificates_from_the_environment() {
 
     let files = TlsFiles::default().identity(path("server.pem"), path("server.key"));
     let config = TlsConfig::load(files.client_ca(path("ca.pem"))).expect("loaded");
-    let cluster = Cluster::with(LEASE, |server| server.tls(config)).await;
+    let cluster = Cluster::with(|server| server.tls(config)).await;
 
     let variables = [
         ("RM_ENDPOINTS", &*cluster.endpoint),

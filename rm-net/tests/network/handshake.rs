@@ -12,7 +12,7 @@ use rm_test_support::net::{Cluster, RW, Raw, all, grant, hello, item, until, wel
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-const LEASE: Duration = Duration::from_secs(60);
+const LEASE: Duration = Duration::from_secs(600);
 
 /// Starts connecting a client, and returns the other end of its connection.
 async fn intercept(builder: ClientBuilder) -> (JoinHandle<Client>, Raw) {
@@ -41,13 +41,13 @@ async fn assert_one_packet_suffices(endpoint: &str) {
 
 #[tokio::test]
 async fn server_grants_a_prefetched_lock_in_one_round_trip() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     assert_one_packet_suffices(&cluster.endpoint).await;
 }
 
 #[tokio::test]
 async fn relay_grants_a_prefetched_lock_in_one_round_trip() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let relay = Node::builder().name("relay").listen("127.0.0.1:0");
     let relay = relay
         .creditor(&cluster.endpoint)
@@ -128,13 +128,13 @@ async fn prefetch_reaches_its_root_over_an_early_connection() {
 
 #[tokio::test]
 async fn new_relay_with_a_client_skips_silent_endpoints() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let silent = silent.local_addr().expect("bound").to_string();
 
     // Trying these endpoints in turn would take longer than the test waits.
     let relay = Node::builder().name("relay").listen("127.0.0.1:0");
-    let relay = (0..12).fold(relay, |relay, _| relay.creditor(&silent));
+    let relay = (0..72).fold(relay, |relay, _| relay.creditor(&silent));
     let relay = relay.creditor(&cluster.endpoint).start().await;
     let relay = relay.expect("started");
 
@@ -145,7 +145,7 @@ async fn new_relay_with_a_client_skips_silent_endpoints() {
 
 #[tokio::test]
 async fn prefetch_of_a_held_lock_leaves_no_waiter() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let holder = cluster.client("holder").await;
     let _guard = holder.rw_lock("x").write_owned().await.expect("free");
     let builder = Client::builder().endpoint(&cluster.endpoint);
@@ -160,7 +160,7 @@ async fn prefetch_of_a_held_lock_leaves_no_waiter() {
 
 #[tokio::test]
 async fn client_that_gives_up_withdraws_its_prefetch() {
-    let cluster = Cluster::new(Duration::from_secs(3_600)).await;
+    let cluster = Cluster::start().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let builder = Client::builder().endpoint(listener.local_addr().expect("bound").to_string());
     let builder = builder.connect_timeout(Duration::from_secs(2));
@@ -184,7 +184,7 @@ async fn client_that_gives_up_withdraws_its_prefetch() {
 
 #[tokio::test]
 async fn longest_names_do_not_overflow_the_hello() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let builder = Client::builder()
         .endpoint(&cluster.endpoint)
         .name("n".repeat(255));
@@ -197,7 +197,7 @@ async fn longest_names_do_not_overflow_the_hello() {
 
 #[tokio::test]
 async fn timestamp_far_ahead_does_not_keep_a_client_from_reconnecting() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let mut reg = 0;
     for (session, lead) in [(1, 0), (2, 7 * 24 * 3_600 * 1_000_000_000)] {
         let mut client = Raw::connect(&cluster.endpoint).await;

@@ -5,8 +5,6 @@ use std::time::Duration;
 use rm_net::Client;
 use rm_test_support::net::{Cluster, TIMEOUT, long_cache, until};
 
-const LEASE: Duration = Duration::from_secs(600);
-
 /// Uses 100 locks once, and returns a guard for one more.
 async fn fill_cache(client: &Client) -> rm_rwlock::OwnedWriteGuard {
     for number in 0..100 {
@@ -18,7 +16,7 @@ async fn fill_cache(client: &Client) -> rm_rwlock::OwnedWriteGuard {
 
 #[tokio::test]
 async fn idle_credit_is_returned_on_request() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client_with("caching", long_cache).await;
     let held = fill_cache(&client).await;
     assert_eq!(cluster.server.totals().loans, 101);
@@ -30,7 +28,7 @@ async fn idle_credit_is_returned_on_request() {
 #[tokio::test]
 async fn credit_is_returned_after_the_configured_time() {
     for millis in [0, 100] {
-        let cluster = Cluster::new(LEASE).await;
+        let cluster = Cluster::start().await;
         let client = Client::builder().endpoint(&cluster.endpoint);
         let client = client.cache_for(Duration::from_millis(millis)).connect();
         let held = fill_cache(&client.await.expect("connected")).await;
@@ -41,18 +39,22 @@ async fn credit_is_returned_after_the_configured_time() {
     }
 }
 
-#[tokio::test]
-async fn an_idle_lease_never_covers_a_lock() {
-    let lease = Duration::from_secs(2);
-    let cluster = Cluster::new(lease).await;
-    let caching = cluster.client_with("caching", long_cache).await;
-    drop(fill_cache(&caching).await);
-    let idle = cluster.client("idle").await;
-    until("the lease is idle", || {
-        idle.domain().valid_for() > Some(lease)
-    })
-    .await;
-    assert!(caching.domain().valid_for() < Some(lease));
-    let _guard = idle.rw_lock("x").write_owned().await.expect("granted");
-    assert!(idle.domain().valid_for() < Some(lease));
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_idle_lease_never_covers_a_lock() {
+        let lease = Duration::from_secs(2);
+        let cluster = Cluster::with_lease(lease).await;
+        let caching = cluster.client_with("caching", long_cache).await;
+        drop(fill_cache(&caching).await);
+        let idle = cluster.client("idle").await;
+        until("the lease is idle", || {
+            idle.domain().valid_for() > Some(lease)
+        })
+        .await;
+        assert!(caching.domain().valid_for() < Some(lease));
+        let _guard = idle.rw_lock("x").write_owned().await.expect("granted");
+        assert!(idle.domain().valid_for() < Some(lease));
+    }
 }

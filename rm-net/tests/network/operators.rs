@@ -12,10 +12,8 @@ use rm_core::resource::ResourceType as _;
 use rm_core::session::packet::Body;
 use rm_net::{Client, Node, Operator};
 use rm_rwlock::{RwLockType, WriteError};
-use rm_test_support::net::{Raw, connect, credit, hello, item, want};
+use rm_test_support::net::{LONG_LEASE, Raw, TIMEOUT, connect, credit, hello, item, want};
 use tempfile::TempDir;
-
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Server {
     node: Node,
@@ -24,7 +22,7 @@ struct Server {
 }
 
 async fn server() -> Server {
-    server_with_lease(Duration::from_secs(15)).await
+    server_with_lease(LONG_LEASE).await
 }
 
 async fn server_with_lease(lease: Duration) -> Server {
@@ -230,7 +228,7 @@ async fn session_with_an_operator_name_is_granted_nothing() {
 
 #[tokio::test]
 async fn dropped_operator_leaves_no_session_behind() {
-    let server = server_with_lease(Duration::from_secs(60)).await;
+    let server = server().await;
     drop(server.operator().await);
     let mut operator = server.operator().await;
     let alone = async {
@@ -246,13 +244,17 @@ async fn dropped_operator_leaves_no_session_behind() {
     within(alone).await;
 }
 
-#[tokio::test]
-async fn active_operator_keeps_its_session_beyond_one_lease() {
-    let server = server_with_lease(Duration::from_secs(1)).await;
-    let mut operator = server.operator().await;
-    let began = Instant::now();
-    while began.elapsed() < Duration::from_millis(2_500) {
-        let answer = operator.ask(Query::Members).await;
-        assert!(matches!(answer, Ok(Answer::Members(_))), "{answer:?}");
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn active_operator_keeps_its_session_beyond_one_lease() {
+        let server = server_with_lease(Duration::from_secs(1)).await;
+        let mut operator = server.operator().await;
+        let began = Instant::now();
+        while began.elapsed() < Duration::from_millis(2_500) {
+            let answer = operator.ask(Query::Members).await;
+            assert!(matches!(answer, Ok(Answer::Members(_))), "{answer:?}");
+        }
     }
 }

@@ -11,7 +11,7 @@ use rm_test_support::proxy::{Cable, Proxy};
 use tempfile::TempDir;
 
 /// A lease that outlasts every test, so that no loss is caused by its expiry.
-const LEASE: Duration = Duration::from_secs(300);
+const LEASE: Duration = Duration::from_secs(600);
 
 /// A standalone server on an empty directory. All such servers have the same name.
 struct Service {
@@ -323,7 +323,7 @@ async fn client_takes_no_lock_while_a_proxy_leads_to_two_servers() {
 
 #[tokio::test]
 async fn new_client_makes_one_connection_to_each_endpoint() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let first = Proxy::to(&cluster.endpoint).await;
     let second = Proxy::to(&cluster.endpoint).await;
 

@@ -1,15 +1,10 @@
 //! Tests of labels and node names that have a meaning in the protocol.
 
-use std::time::Duration;
-
 use rm_core::credit::Units;
 use rm_net::dlm::{CounterType, Mode};
 use rm_net::{AcquireError, Node};
 use rm_test_support::net::{Cluster, connect, within};
 use rm_types::Lock;
-
-/// A lease that outlasts every test.
-const LEASE: Duration = Duration::from_secs(60);
 
 const RESERVED_NAMES: [&str; 5] = [
     "operator@x",
@@ -21,7 +16,7 @@ const RESERVED_NAMES: [&str; 5] = [
 
 #[tokio::test]
 async fn update_with_the_label_of_a_read_changes_the_counter() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = connect(&cluster.endpoint, "a").await;
     let counter = client.counter("mounts");
     let sum = within("the sum", counter.add(1).label("read-only")).await;
@@ -30,7 +25,7 @@ async fn update_with_the_label_of_a_read_changes_the_counter() {
 
 #[tokio::test]
 async fn label_of_a_transaction_does_not_turn_a_request_into_a_read() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = connect(&cluster.endpoint, "a").await;
     let transaction = client.lock_transaction().label("read-only");
     let lock = Lock::<CounterType>::new(client.domain(), "mounts");
@@ -44,7 +39,7 @@ async fn label_of_a_transaction_does_not_turn_a_request_into_a_read() {
 
 #[tokio::test]
 async fn label_is_escaped_only_on_the_locks_of_a_lockspace() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = connect(&cluster.endpoint, "a").await;
     let label = "job (libdlm)";
     for (name, shown) in [("space/1f/a", "[job (libdlm)]"), ("vg0/lv_home", label)] {
@@ -66,7 +61,7 @@ async fn label_is_escaped_only_on_the_locks_of_a_lockspace() {
 
 #[tokio::test]
 async fn client_with_a_reserved_name_gets_locks() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     for name in RESERVED_NAMES {
         let client = connect(&cluster.endpoint, name).await;
         let guard = within("the grant", client.rw_lock(name).write_owned()).await;
@@ -77,7 +72,7 @@ async fn client_with_a_reserved_name_gets_locks() {
 
 #[tokio::test]
 async fn relay_with_a_reserved_name_lends() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     for name in RESERVED_NAMES {
         let builder = Node::builder().name(name).listen("127.0.0.1:0");
         let relay = builder.creditor(&cluster.endpoint).start().await;
@@ -92,7 +87,7 @@ async fn relay_with_a_reserved_name_lends() {
 
 #[tokio::test]
 async fn name_cannot_imitate_a_path_of_relays() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     for (name, shown) in [("a > b", "[a %3E b]"), ("a >", "[a %3E]"), ("a>b", "a>b")] {
         assert_eq!(connect(&cluster.endpoint, name).await.name(), shown);
     }

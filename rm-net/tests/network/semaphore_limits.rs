@@ -1,14 +1,11 @@
 //! Tests of clients that use one semaphore name with different limits.
 
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use rm_core::access::{Action, Rule, Rules};
 use rm_net::{Client, Node};
 use rm_node::internal::ClientExt as _;
 use rm_test_support::net::{Cluster, connect, long_cache, until};
-
-const LEASE: Duration = Duration::from_secs(600);
 
 /// The warnings that a client has received.
 #[derive(Clone, Default)]
@@ -40,7 +37,7 @@ impl Warnings {
 
 #[tokio::test]
 async fn both_clients_are_warned_even_behind_a_relay() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let relay = Node::builder().name("relay").listen("127.0.0.1:0");
     let relay = relay.creditor(&cluster.endpoint).start().await;
     let relay = relay.expect("started");
@@ -60,7 +57,7 @@ async fn both_clients_are_warned_even_behind_a_relay() {
 
 #[tokio::test]
 async fn cached_units_cause_a_warning_only_once_they_are_held_again() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let old = cluster.client_with("old", long_cache).await;
     let new = cluster.client("new").await;
     let (of_old, of_new) = (Warnings::of(&old), Warnings::of(&new));
@@ -79,7 +76,7 @@ async fn a_limit_that_the_rules_hide_is_not_revealed() {
     let rules = Rules::new(vec![allow("unix:*"), few], Vec::new()).expect("rules");
     let dir = tempfile::tempdir().expect("a directory");
     let socket = format!("unix:{}/socket", dir.path().display());
-    let cluster = Cluster::with(LEASE, |server| server.listen(&socket).rules(rules)).await;
+    let cluster = Cluster::with(|server| server.listen(&socket).rules(rules)).await;
     let (old, new) = (connect(&socket, "old").await, cluster.client("new").await);
     let (of_old, warnings) = (Warnings::of(&old), Warnings::of(&new));
     let _old = old.semaphore("slots", 2).acquire_owned(2).await;
@@ -91,7 +88,7 @@ async fn a_limit_that_the_rules_hide_is_not_revealed() {
 /// The recipe in the guide: every step of both rollouts is limited, and causes no warning.
 #[tokio::test]
 async fn a_limit_can_be_changed_in_two_rollouts() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client("job").await;
     let warnings = Warnings::of(&client);
     let (old, new) = (

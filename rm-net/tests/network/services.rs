@@ -97,7 +97,7 @@ async fn leader_of_the_recipe_steps_down_in_a_graceful_shutdown() {
         "while leader.wanted().await.is_ok_and(|waiter| !waiter.is_shutdown) {}";
     assert!(include_str!("../../../docs/guides/recipes.md").contains(STEP_DOWN));
 
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let (client, other) = (cluster.client("a").await, cluster.client("b").await);
     let leader = client.rw_lock("leader").write_owned().await.expect("free");
     let follower = tokio::spawn(other.rw_lock("leader").write_owned().into_future());

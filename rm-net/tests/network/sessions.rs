@@ -7,15 +7,14 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, EntryKind, Query};
 use rm_net::{Client, Node};
 use rm_rwlock::AcquireError;
-use rm_test_support::net::{Cluster, connect, long_cache};
+use rm_test_support::net::{Cluster, TIMEOUT, connect, long_cache};
 
-const TIMEOUT: Duration = Duration::from_secs(10);
 /// A lease that exceeds every timeout, so that no test passes because of its expiry.
-const LEASE: Duration = Duration::from_secs(60);
+const LEASE: Duration = Duration::from_secs(600);
 
 #[tokio::test]
 async fn reacquiring_a_lock_sends_no_message() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client("a").await;
     let lock = client.rw_lock("x");
     drop(lock.read().await.expect("granted"));
@@ -28,7 +27,7 @@ async fn reacquiring_a_lock_sends_no_message() {
 
 #[tokio::test]
 async fn hundreds_of_concurrent_requests_are_all_granted() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client("a").await;
     let asking: Vec<_> = (0..500)
         .map(|n| {
@@ -52,7 +51,7 @@ async fn hundreds_of_concurrent_requests_are_all_granted() {
 
 #[tokio::test]
 async fn error_does_not_claim_that_a_borrower_holds_the_lock() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client_with("a", long_cache).await;
     drop(client.rw_lock("x").write_owned().await.expect("granted"));
 
@@ -67,7 +66,7 @@ async fn error_does_not_claim_that_a_borrower_holds_the_lock() {
 
 #[tokio::test]
 async fn a_writer_waits_for_a_reader_of_another_client() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let (reading, writing) = (a.rw_lock("x"), b.rw_lock("x"));
     let reader = reading.read().label("report").await.expect("granted");
@@ -87,7 +86,7 @@ async fn a_writer_waits_for_a_reader_of_another_client() {
 
 #[tokio::test]
 async fn closing_a_client_returns_all_credit_immediately() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let lock = a.rw_lock("x");
     let guard = lock.write().await.expect("granted");
@@ -100,7 +99,7 @@ async fn closing_a_client_returns_all_credit_immediately() {
 
 #[tokio::test]
 async fn client_disconnects_when_its_last_handle_is_dropped() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client_with("a", long_cache).await;
     let lock = client.rw_lock("x");
     drop(client);
@@ -116,7 +115,7 @@ async fn client_disconnects_when_its_last_handle_is_dropped() {
 
 #[tokio::test]
 async fn timeout_error_lists_remote_holder_before_other_waiters() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let _held = a.rw_lock("x").write_owned().await.expect("free");
     let _waits = tokio::spawn(b.rw_lock("x").write_owned().label("report"));
@@ -134,7 +133,7 @@ async fn timeout_error_lists_remote_holder_before_other_waiters() {
 
 #[tokio::test]
 async fn timeout_error_names_the_blocker_and_withdraws_the_request() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let (holding, lock) = (a.rw_lock("x"), b.rw_lock("x"));
     let _guard = holding.write().label("backup").await.expect("granted");
@@ -153,7 +152,7 @@ async fn timeout_error_names_the_blocker_and_withdraws_the_request() {
 
 #[tokio::test]
 async fn show_names_the_holder_at_the_other_client() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let lock = a.rw_lock("x");
     let _guard = lock.write().label("backup").await.expect("granted");
@@ -181,7 +180,7 @@ async fn show_names_the_holder_at_the_other_client() {
 
 #[tokio::test]
 async fn two_servers_cannot_share_a_directory_or_a_port() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let same_port = Node::builder()
         .listen(&cluster.endpoint)
         .data_dir("/nonexistent");
@@ -240,7 +239,7 @@ async fn tokens_of_a_restarted_server_are_larger() {
 
 #[tokio::test]
 async fn stopped_node_holds_and_grants_nothing() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let (held, waiting) = (cluster.server.rw_lock("x"), cluster.server.rw_lock("x"));
     let guard = held.write().await.expect("free");
     let asked = tokio::spawn(waiting.write_owned().into_future());
@@ -259,7 +258,7 @@ async fn stopped_node_holds_and_grants_nothing() {
 
 #[tokio::test]
 async fn pending_requests_fail_when_the_client_is_closed() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let holding = a.rw_lock("x");
     let _guard = holding.write().await.expect("free");
@@ -276,7 +275,7 @@ async fn pending_requests_fail_when_the_client_is_closed() {
 
 #[tokio::test]
 async fn several_tasks_may_wait_for_the_loss_of_one_guard() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client("a").await;
     let guard = client.rw_lock("x").write_owned().await.expect("free");
     let guard = std::sync::Arc::new(guard);
@@ -298,7 +297,7 @@ async fn several_tasks_may_wait_for_the_loss_of_one_guard() {
 fn request_fails_if_its_runtime_has_shut_down() {
     let runtime = || tokio::runtime::Runtime::new().expect("a runtime");
     let (home, other) = (runtime(), runtime());
-    let cluster = home.block_on(Cluster::new(LEASE));
+    let cluster = home.block_on(Cluster::start());
     let (standalone, borrowed) = home.block_on(async {
         let client = Client::builder().endpoint(&cluster.endpoint);
         let client = client.without_thread().connect().await;

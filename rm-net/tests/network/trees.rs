@@ -11,12 +11,12 @@ use rm_core::resource::ResourceType as _;
 use rm_net::{Client, Node};
 use rm_rwlock::{RwLock, RwLockType};
 use rm_test_support::net::{
-    Cluster, assert_no_panics, connect, connect_with, long_cache, text, until, within,
+    Cluster, assert_no_panics, connect, connect_with, long_cache, short_lease, text, until, within,
 };
 use rm_test_support::proxy::{Cable, Proxy};
 
 /// A duration that outlasts every test. No test may depend on its expiry.
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_secs(600);
 /// A lease for tests that wait for it to expire.
 const SHORT: Duration = Duration::from_secs(2);
 
@@ -73,7 +73,7 @@ impl Usage {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_exclude_across_the_tree_and_all_credit_returns_to_the_root() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (left, left_at) = relay("left", &cluster.endpoint, LONG).await;
     let (right, right_at) = relay("right", &cluster.endpoint, LONG).await;
     let (low, low_at) = relay("low", &right_at, LONG).await;
@@ -119,7 +119,7 @@ async fn locks_exclude_across_the_tree_and_all_credit_returns_to_the_root() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ids_and_values_pass_through_a_relay() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (_relay, at) = relay("middle", &cluster.endpoint, LONG).await;
     let (near, far) = (cluster.client("near").await, connect(&at, "far").await);
     let (mut ids, rounds) = (std::collections::BTreeSet::new(), 20);
@@ -138,52 +138,8 @@ async fn ids_and_values_pass_through_a_relay() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn partitioned_relay_and_its_clients_lose_locks_before_others_get_them() {
-    let cluster = Cluster::new(SHORT).await;
-    let proxy = Proxy::to(&cluster.endpoint).await;
-    let (relay, at) = relay("middle", &proxy.endpoint, SHORT).await;
-    let (low, other) = (connect(&at, "low").await, cluster.client("other").await);
-    let guard = low.rw_lock("x").write_owned().await.expect("granted");
-    let own = relay.rw_lock("y").write_owned().await.expect("granted");
-    proxy.set(Cable::Held);
-    for (name, lost) in [("x", &guard), ("y", &own)] {
-        let lock = other.rw_lock(name);
-        let granted = within("another client gets the lock", lock.write().into_future()).await;
-        let granted = granted.expect("granted");
-        assert!(!lost.is_valid(), "two writers hold {name}");
-        assert!(granted.fence() > lost.fence());
-    }
-    proxy.set(Cable::Good);
-    let lock = low.rw_lock("x");
-    let again = within(
-        "the relay grants the lock again",
-        lock.write().into_future(),
-    )
-    .await;
-    drop(again.expect("granted"));
-    assert_no_panics();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn guard_below_relay_is_not_valid_beyond_the_relays_lease() {
-    // The relay offers a one-minute lease, but its own lease is two seconds.
-    let cluster = Cluster::new(SHORT).await;
-    let (_relay, at) = relay("middle", &cluster.endpoint, LONG).await;
-    let low = connect(&at, "low").await;
-    let guard = low.rw_lock("x").write_owned().await.expect("granted");
-    let started = std::time::Instant::now();
-    // Keep checking for longer than the relay's own lease.
-    while started.elapsed() < SHORT * 2 {
-        let left = guard.valid_for().expect("the lease is renewed");
-        assert!(left < SHORT, "{left:?}");
-        tokio::time::sleep(rm_test_support::net::POLL_INTERVAL).await;
-    }
-    assert_no_panics();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broken_upstream_connection_of_relay_does_not_affect_its_clients() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (relay, at) = relay("middle", &proxy.endpoint, LONG).await;
     let (low, other) = (connect(&at, "low").await, cluster.client("other").await);
@@ -213,44 +169,12 @@ async fn broken_upstream_connection_of_relay_does_not_affect_its_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn disconnected_relay_promises_no_more_than_its_remaining_lease() {
-    let cluster = Cluster::new(SHORT).await;
-    let proxy = Proxy::to(&cluster.endpoint).await;
-    let (relay, at) = relay("middle", &proxy.endpoint, LONG).await;
-    let low = connect(&at, "low").await;
-    let guard = low.rw_lock("x").write_owned().await.expect("granted");
-    proxy.set(Cable::Cut);
-    until("the relay detects the disconnect", || !relay.is_connected()).await;
-    let late = Client::builder().endpoint(&at).connect().await;
-    drop(late);
-    let other = cluster.client("other").await.rw_lock("x");
-    let granted = within("another client gets the lock", other.write().into_future()).await;
-    assert!(!guard.is_valid(), "two writers hold the lock");
-    drop(granted.expect("granted"));
-    assert_no_panics();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stopping_relay_does_not_return_credit_that_its_clients_use() {
-    let cluster = Cluster::new(SHORT).await;
-    let (relay, at) = relay("middle", &cluster.endpoint, SHORT).await;
-    let (low, other) = (connect(&at, "low").await, cluster.client("other").await);
-    let guard = low.rw_lock("x").write_owned().await.expect("granted");
-    assert!(!relay.stop().await.is_clean);
-    let lock = other.rw_lock("x");
-    let granted = within("another client gets the lock", lock.write().into_future()).await;
-    drop(granted.expect("granted"));
-    assert!(!guard.is_valid(), "two writers hold the lock");
-    assert_no_panics();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_client_below_relay_blocks_others_for_at_most_its_lease() {
-    let cluster = Cluster::new(SHORT).await;
-    let (relay, at) = relay("middle", &cluster.endpoint, SHORT).await;
+    let cluster = Cluster::start().await;
+    let (relay, at) = relay("middle", &cluster.endpoint, LONG).await;
     let proxy = Proxy::to(&at).await;
-    let low = connect(&proxy.endpoint, "low").await;
     let other = cluster.client("other").await;
+    let low = connect_with(&proxy.endpoint, "low", short_lease).await;
     let guard = low.rw_lock("x").write_owned().await.expect("granted");
     proxy.set(Cable::Held);
     let lock = other.rw_lock("x");
@@ -258,36 +182,6 @@ async fn lost_client_below_relay_blocks_others_for_at_most_its_lease() {
     drop(granted.expect("granted"));
     assert!(!guard.is_valid(), "two writers hold the lock");
     assert!(relay.is_connected(), "the relay should be unaffected");
-    assert_no_panics();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn client_fails_over_to_the_next_relay() {
-    let cluster = Cluster::new(SHORT).await;
-    let (first, first_at) = relay("first", &cluster.endpoint, SHORT).await;
-    let (second, second_at) = relay("second", &cluster.endpoint, SHORT).await;
-    let client = Client::builder().endpoint(&first_at).endpoint(&second_at);
-    let client = client.connect().await.expect("connected");
-    let lock = client.rw_lock("x");
-    for _ in 0..10 {
-        drop(lock.write().await.expect("granted"));
-        // Return the credit in each round, so that the first relay's loan IDs become higher than
-        // those that the second relay will assign.
-        lock.resource().expect("a valid name").return_spare();
-    }
-    // The client sends nothing more to the first relay, so that relay's credit is reclaimed when
-    // its lease expires.
-    first.stop().await;
-    until("the client connects to the second relay", || {
-        second.status().sessions == 1
-    })
-    .await;
-    let granted = within(
-        "the second relay grants the lock",
-        lock.write().into_future(),
-    )
-    .await;
-    drop(granted.expect("granted"));
     assert_no_panics();
 }
 
@@ -314,7 +208,7 @@ async fn assert_lock_survives_a_detour(cluster: &Cluster, other: &str) {
 
 #[tokio::test]
 async fn holder_resumes_after_a_balancer_has_chosen_another_relay() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (_other, other_at) = relay("other", &cluster.endpoint, LONG).await;
     assert_lock_survives_a_detour(&cluster, &other_at).await;
 }
@@ -332,12 +226,12 @@ async fn holder_resumes_after_a_web_server_has_answered() {
             let _ = stream.read_to_end(&mut Vec::new()).await;
         }
     });
-    assert_lock_survives_a_detour(&Cluster::new(LONG).await, &address).await;
+    assert_lock_survives_a_detour(&Cluster::start().await, &address).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn query_to_the_root_shows_holders_below_a_relay() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (_relay, at) = relay("middle", &cluster.endpoint, LONG).await;
     let (low, other) = (connect(&at, "low").await, cluster.client("other").await);
     let lock = low.rw_lock("x");
@@ -368,7 +262,7 @@ async fn relay_with_two_addresses(paths: [&str; 2]) -> (Node, String) {
 
 #[tokio::test]
 async fn holder_below_a_relay_with_two_addresses_survives_an_outage() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (relay, at) = relay_with_two_addresses([&proxy.endpoint; 2]).await;
     let holder = connect_with(&at, "holder", long_cache).await;
@@ -391,7 +285,7 @@ async fn holder_below_a_relay_with_two_addresses_survives_an_outage() {
 
 #[tokio::test]
 async fn cached_credit_does_not_keep_a_relay_from_its_second_address() {
-    let cluster = Cluster::new(Duration::from_secs(3_600)).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let second = Proxy::bind().await.expect("a port");
     let (_relay, at) = relay_with_two_addresses([&proxy.endpoint, &second.endpoint]).await;
@@ -407,7 +301,7 @@ async fn cached_credit_does_not_keep_a_relay_from_its_second_address() {
 
 #[tokio::test]
 async fn timeouts_name_a_holder_behind_a_relay_and_its_label() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (_relay, endpoint) = relay("relay", &cluster.endpoint, LONG).await;
     let holder = connect(&endpoint, "web-1").await.rw_lock("file");
     let _guard = holder.read().label("download").await.expect("granted");
@@ -419,5 +313,115 @@ async fn timeouts_name_a_holder_behind_a_relay_and_its_label() {
     let errors: [String; 3] = tokio::join!(error(&far), error(&far), error(&near)).into();
     for error in errors {
         assert!(error.contains("web-1 (read) \"download\""), "{error}");
+    }
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn partitioned_relay_and_its_clients_lose_locks_before_others_get_them() {
+        let cluster = Cluster::with_lease(SHORT).await;
+        let proxy = Proxy::to(&cluster.endpoint).await;
+        let (relay, at) = relay("middle", &proxy.endpoint, SHORT).await;
+        let (low, other) = (connect(&at, "low").await, cluster.client("other").await);
+        let guard = low.rw_lock("x").write_owned().await.expect("granted");
+        let own = relay.rw_lock("y").write_owned().await.expect("granted");
+        proxy.set(Cable::Held);
+        for (name, lost) in [("x", &guard), ("y", &own)] {
+            let lock = other.rw_lock(name);
+            let granted = within("another client gets the lock", lock.write().into_future()).await;
+            let granted = granted.expect("granted");
+            assert!(!lost.is_valid(), "two writers hold {name}");
+            assert!(granted.fence() > lost.fence());
+        }
+        proxy.set(Cable::Good);
+        let lock = low.rw_lock("x");
+        let again = within(
+            "the relay grants the lock again",
+            lock.write().into_future(),
+        )
+        .await;
+        drop(again.expect("granted"));
+        assert_no_panics();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn guard_below_relay_is_not_valid_beyond_the_relays_lease() {
+        // The relay offers a ten-minute lease, but its own lease is two seconds.
+        let cluster = Cluster::with_lease(SHORT).await;
+        let (_relay, at) = relay("middle", &cluster.endpoint, LONG).await;
+        let low = connect(&at, "low").await;
+        let guard = low.rw_lock("x").write_owned().await.expect("granted");
+        let started = std::time::Instant::now();
+        // Keep checking for longer than the relay's own lease.
+        while started.elapsed() < SHORT * 2 {
+            let left = guard.valid_for().expect("the lease is renewed");
+            assert!(left < SHORT, "{left:?}");
+            tokio::time::sleep(rm_test_support::net::POLL_INTERVAL).await;
+        }
+        assert_no_panics();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn disconnected_relay_promises_no_more_than_its_remaining_lease() {
+        let cluster = Cluster::with_lease(SHORT).await;
+        let proxy = Proxy::to(&cluster.endpoint).await;
+        let (relay, at) = relay("middle", &proxy.endpoint, LONG).await;
+        let low = connect(&at, "low").await;
+        let guard = low.rw_lock("x").write_owned().await.expect("granted");
+        proxy.set(Cable::Cut);
+        until("the relay detects the disconnect", || !relay.is_connected()).await;
+        let late = Client::builder().endpoint(&at).connect().await;
+        drop(late);
+        let other = cluster.client("other").await.rw_lock("x");
+        let granted = within("another client gets the lock", other.write().into_future()).await;
+        assert!(!guard.is_valid(), "two writers hold the lock");
+        drop(granted.expect("granted"));
+        assert_no_panics();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn stopping_relay_does_not_return_credit_that_its_clients_use() {
+        let cluster = Cluster::with_lease(SHORT).await;
+        let (relay, at) = relay("middle", &cluster.endpoint, SHORT).await;
+        let (low, other) = (connect(&at, "low").await, cluster.client("other").await);
+        let guard = low.rw_lock("x").write_owned().await.expect("granted");
+        assert!(!relay.stop().await.is_clean);
+        let lock = other.rw_lock("x");
+        let granted = within("another client gets the lock", lock.write().into_future()).await;
+        drop(granted.expect("granted"));
+        assert!(!guard.is_valid(), "two writers hold the lock");
+        assert_no_panics();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn client_fails_over_to_the_next_relay() {
+        let cluster = Cluster::with_lease(SHORT).await;
+        let (first, first_at) = relay("first", &cluster.endpoint, SHORT).await;
+        let (second, second_at) = relay("second", &cluster.endpoint, SHORT).await;
+        let client = Client::builder().endpoint(&first_at).endpoint(&second_at);
+        let client = client.connect().await.expect("connected");
+        let lock = client.rw_lock("x");
+        for _ in 0..10 {
+            drop(lock.write().await.expect("granted"));
+            // Return the credit in each round, so that the first relay's loan IDs become higher
+            // than those that the second relay will assign.
+            lock.resource().expect("a valid name").return_spare();
+        }
+        // The client sends nothing more to the first relay, so that relay's credit is reclaimed
+        // when its lease expires.
+        first.stop().await;
+        until("the client connects to the second relay", || {
+            second.status().sessions == 1
+        })
+        .await;
+        let granted = within(
+            "the second relay grants the lock",
+            lock.write().into_future(),
+        )
+        .await;
+        drop(granted.expect("granted"));
+        assert_no_panics();
     }
 }

@@ -23,7 +23,7 @@ struct Chain {
 
 impl Chain {
     async fn new() -> Self {
-        let cluster = Cluster::new(LEASE).await;
+        let cluster = Cluster::start().await;
         let proxy = Proxy::to(&cluster.endpoint).await;
         let mut endpoint = proxy.endpoint.clone();
         let (mut clients, mut relays) = (vec![connect(&endpoint, "direct").await], Vec::new());
@@ -236,7 +236,7 @@ async fn an_upgrade_without_a_server_is_unavailable() {
 
 #[tokio::test]
 async fn an_unresponsive_first_endpoint_does_not_hide_the_next() {
-    let cluster = Cluster::new(Duration::from_secs(600)).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     proxy.set(Cable::Held);
     let client = Client::builder()
@@ -252,7 +252,7 @@ async fn an_unresponsive_first_endpoint_does_not_hide_the_next() {
 
 #[tokio::test]
 async fn timeout_behind_a_local_waiter_does_not_make_a_healthy_server_unavailable() {
-    let cluster = Cluster::new(Duration::from_secs(600)).await;
+    let cluster = Cluster::start().await;
     let (holder, client) = (cluster.client("a").await, cluster.client("b").await);
     let _held = holder.rw_lock("x").write_owned().await.expect("free");
     let mut waiters = JoinSet::new();

@@ -1,7 +1,7 @@
 //! Tests of cluster membership with a real etcd.
 //!
 //! Each test has its own etcd server ([`Etcd`]). The test's nodes only maintain cluster membership
-//! and lend no credit. The membership lease `M` is 1.6 s, which is long enough for a busy machine.
+//! and lend no credit. The membership lease `M` is 4 s, which follows from the default lease.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use rm_net::etcd::{
     State,
 };
 use rm_net::testing::Etcd;
+use rm_test_support::net::TIMEOUT;
 use rm_test_support::pki::{CertificateAuthority, Good, Pki};
 use rm_test_support::proxy::{Cable, Proxy};
 use tokio::sync::watch;
@@ -21,10 +22,7 @@ use tokio::time::{sleep, timeout};
 
 mod timeouts;
 
-const LEASE: Duration = Duration::from_secs(6);
-const M: Duration = Duration::from_millis(1_600);
-/// The timeout for every wait in these tests.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const M: Duration = Duration::from_secs(4);
 
 struct Node {
     handle: EtcdHandle,
@@ -33,7 +31,7 @@ struct Node {
 
 impl Node {
     fn start(config: EtcdConfig, name: &str) -> Self {
-        Self::start_with(config, name, LEASE)
+        Self::start_with(config, name, LEASE_DEFAULT)
     }
 
     fn start_with(config: EtcdConfig, name: &str, lease: Duration) -> Self {
@@ -91,14 +89,9 @@ fn config(endpoints: &str) -> EtcdConfig {
 
 /// Starts nodes named `a`, `b` and so on, and waits until all are members.
 async fn cluster<const COUNT: usize>(etcd: &Etcd) -> [Node; COUNT] {
-    cluster_with(etcd, LEASE).await
-}
-
-async fn cluster_with<const COUNT: usize>(etcd: &Etcd, lease: Duration) -> [Node; COUNT] {
     let all = &"abcdefgh"[..COUNT];
-    let mut nodes = std::array::from_fn(|index| {
-        Node::start_with(config(&etcd.endpoint()), &all[index..=index], lease)
-    });
+    let mut nodes =
+        std::array::from_fn(|index| Node::start(config(&etcd.endpoint()), &all[index..=index]));
     for node in &mut nodes {
         node.until_members(all).await;
     }
@@ -141,41 +134,6 @@ fn weights(state: &State) -> Vec<u32> {
 }
 
 #[tokio::test]
-async fn unresponsive_member_is_evicted_after_about_m_and_rejoins_with_new_registration() {
-    let Some(etcd) = Etcd::start() else { return };
-    let mut a = Node::start(config(&etcd.endpoint()), "a");
-    let proxy = Proxy::to(&etcd.endpoint()).await;
-    let mut b = Node::start(config(&proxy.endpoint), "b");
-    a.until_members("ab").await;
-    let before = b.until_members("ab").await;
-    proxy.set(Cable::Held);
-    let held = now();
-    a.until_members("a").await;
-    let evicted = now();
-    let good_until = b.state().good_until.expect("b was a member");
-    assert!(
-        evicted >= good_until,
-        "evicted while its membership lease was valid"
-    );
-    assert_eq!(
-        b.state().reg,
-        before.reg,
-        "b cannot know of the eviction yet"
-    );
-    println!(
-        "evicted {:?} after the link stalled, {:?} after its membership lease expired; M is {M:?}",
-        evicted.since(held),
-        evicted.since(good_until)
-    );
-    assert!(evicted.since(held) < 2 * M, "the eviction took too long");
-    proxy.set(Cable::Good);
-    let back = b
-        .until("b rejoins", |it| it.reg > before.reg && is_good(it))
-        .await;
-    a.until("a has b's view", |it| it.view == back.view).await;
-}
-
-#[tokio::test]
 async fn proof_of_death_evicts_immediately_and_new_epoch_can_be_requested() {
     let Some(etcd) = Etcd::start() else { return };
     let [mut a, b] = cluster(&etcd).await;
@@ -195,7 +153,7 @@ async fn proof_of_death_evicts_immediately_and_new_epoch_can_be_requested() {
 #[tokio::test]
 async fn successor_of_a_crashed_member_reports_its_probation_and_then_joins() {
     let Some(etcd) = Etcd::start() else { return };
-    let start = |name| Node::start_with(config(&etcd.endpoint()), name, LEASE_DEFAULT);
+    let start = |name| Node::start(config(&etcd.endpoint()), name);
     let (mut a, b) = (start("a"), start("b"));
     a.until_members("ab").await;
     drop(b);
@@ -390,7 +348,7 @@ async fn a_node_with_another_lease_is_refused_and_leaves_nothing_behind() {
     let Some(etcd) = Etcd::start() else { return };
     let mut a = Node::start(config(&etcd.endpoint()), "a");
     a.until_members("a").await;
-    let mut b = Node::start_with(config(&etcd.endpoint()), "b", 2 * LEASE);
+    let mut b = Node::start_with(config(&etcd.endpoint()), "b", 2 * LEASE_DEFAULT);
     let refused = |it: &State| matches!(it.problem.as_deref(), Some(CoordinatorError::Refused(_)));
     let text = b
         .until("the node is refused", refused)
@@ -398,7 +356,7 @@ async fn a_node_with_another_lease_is_refused_and_leaves_nothing_behind() {
         .problem
         .expect("a reason")
         .to_string();
-    assert!(text.contains("12s") && text.contains("6s"), "{text}");
+    assert!(text.contains("30s") && text.contains("15s"), "{text}");
     b.until("the node disconnects", |it| !it.connected).await;
     let keys = etcd.ctl(&["get", "--prefix", "/rm/test/", "--keys-only"]);
     assert!(!keys.contains("members/b"), "{keys}");
@@ -552,8 +510,7 @@ async fn mutual_tls_works_and_untrusted_certificates_are_reported() {
 #[tokio::test]
 async fn idle_nodes_send_about_four_writes_per_membership_lease() {
     let Some(etcd) = Etcd::start() else { return };
-    // With a short lease, a busy machine makes etcd count as slow, which causes more requests.
-    let nodes: [Node; 8] = cluster_with(&etcd, LEASE_DEFAULT).await;
+    let nodes: [Node; 8] = cluster(&etcd).await;
     let membership = LeaseTerms::default().member_length();
     let counted = || etcd.metric("grpc_server_handled_total{");
     let (before, began) = (counted(), now());
@@ -572,4 +529,44 @@ async fn idle_nodes_send_about_four_writes_per_membership_lease() {
         "{:?}",
         views[0].as_deref().map(View::epoch)
     );
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn unresponsive_member_is_evicted_after_about_m_and_rejoins_with_new_registration() {
+        let Some(etcd) = Etcd::start() else { return };
+        let mut a = Node::start(config(&etcd.endpoint()), "a");
+        let proxy = Proxy::to(&etcd.endpoint()).await;
+        let mut b = Node::start(config(&proxy.endpoint), "b");
+        a.until_members("ab").await;
+        let before = b.until_members("ab").await;
+        proxy.set(Cable::Held);
+        let held = now();
+        a.until_members("a").await;
+        let evicted = now();
+        let good_until = b.state().good_until.expect("b was a member");
+        assert!(
+            evicted >= good_until,
+            "evicted while its membership lease was valid"
+        );
+        assert_eq!(
+            b.state().reg,
+            before.reg,
+            "b cannot know of the eviction yet"
+        );
+        println!(
+            "evicted {:?} after the link stalled, {:?} after its membership lease expired; \
+             M is {M:?}",
+            evicted.since(held),
+            evicted.since(good_until)
+        );
+        assert!(evicted.since(held) < 2 * M, "the eviction took too long");
+        proxy.set(Cable::Good);
+        let back = b
+            .until("b rejoins", |it| it.reg > before.reg && is_good(it))
+            .await;
+        a.until("a has b's view", |it| it.view == back.view).await;
+    }
 }

@@ -16,17 +16,15 @@ use rm_net::{ClientBuilder, Node};
 use rm_rwlock::{LostReason, OwnedWriteGuard};
 use rm_test_support::net::process::Process;
 use rm_test_support::net::{
-    Cluster, POLL_INTERVAL, Raw, assert_no_panics, background_reads, connect, connect_with, credit,
-    defaults, hello, item, now, until, within,
+    Cluster, POLL_INTERVAL, Raw, SHORT_LEASE, assert_no_panics, background_reads, connect,
+    connect_with, credit, defaults, hello, item, now, short_lease, until, within,
 };
 use rm_test_support::proxy::{Cable, Proxy};
 
 use crate::failover::{granted, next, write};
 
-/// A short lease that is still long enough for a busy machine.
-const LEASE: Duration = Duration::from_secs(2);
 /// A lease that exceeds every timeout, so a request that succeeds did not wait for its expiry.
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_secs(600);
 
 /// Timestamps recorded while a guard was being watched for its loss.
 struct Loss {
@@ -67,10 +65,13 @@ async fn a_holder_is_cut_off(cable: Cable) {
 }
 
 async fn cut_off(cable: Cable, read_path: fn(ClientBuilder) -> ClientBuilder) {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let a = connect_with(&proxy.endpoint, "a", read_path).await;
     let b = cluster.client("b").await;
+    let a = connect_with(&proxy.endpoint, "a", |builder| {
+        short_lease(read_path(builder))
+    })
+    .await;
     let guard = a.rw_lock("x").write_owned().await.expect("free");
     let waiting = next(&b, "x");
     cluster
@@ -85,14 +86,14 @@ async fn cut_off(cable: Cable, read_path: fn(ClientBuilder) -> ClientBuilder) {
     assert_eq!(why, LostReason::LeaseExpired);
     // The lease is renewed after each quarter of its duration, so at least three quarters remain
     // when the link is cut. Assert only half, to allow for a busy machine.
-    assert!(loss.deadline >= cut.after(LEASE / 2));
+    assert!(loss.deadline >= cut.after(SHORT_LEASE / 2));
     let (theirs, granted_at) = granted(waiting).await;
     assert!(loss.last_valid < granted_at, "two clients held the lock");
     if cable != Cable::Deaf {
         // The holder could not report the loss, so the server waited a full lease period from the
         // time it received the last renewal. The holder measured its own lease from an earlier
         // time, when it sent that renewal.
-        let since_sent = LeaseTerms::wait(LEASE) - LeaseTerms::local_validity(LEASE);
+        let since_sent = LeaseTerms::wait(SHORT_LEASE) - LeaseTerms::local_validity(SHORT_LEASE);
         assert!(granted_at >= loss.deadline.after(since_sent));
     }
     assert!(theirs.fence() > guard.fence());
@@ -128,24 +129,8 @@ async fn holder_that_cannot_receive_loses_the_lock_before_the_waiter_gets_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn outage_shorter_than_the_lease_has_no_effect() {
-    let cluster = Cluster::new(LEASE).await;
-    let proxy = Proxy::to(&cluster.endpoint).await;
-    let client = connect(&proxy.endpoint, "a").await;
-    let guard = client.rw_lock("x").write_owned().await.expect("free");
-    proxy.set(Cable::Held);
-    let third = now().after(LEASE / 3);
-    until("a third of a lease", || now() >= third).await;
-    proxy.set(Cable::Good);
-    let later = now().after(LEASE);
-    until("a whole lease", || now() >= later).await;
-    assert!(guard.is_valid());
-    assert_eq!(proxy.connections(), 1);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_without_holds_reconnects_immediately() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = connect(&proxy.endpoint, "a").await;
     let lock = client.rw_lock("x");
@@ -170,7 +155,7 @@ async fn client_without_holds_reconnects_immediately() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_waits_survives_a_new_connection() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let a = cluster.client("a").await;
     let b = connect(&proxy.endpoint, "b").await;
@@ -191,7 +176,7 @@ async fn a_request_that_waits_survives_a_new_connection() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_increase_across_reconnects() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = connect(&proxy.endpoint, "a").await;
     let lock = client.rw_lock("x");
@@ -216,8 +201,8 @@ async fn tokens_increase_across_reconnects() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn guard_stays_valid_until_its_deadline_after_the_server_stops() {
-    let cluster = Cluster::new(LEASE).await;
-    let client = cluster.client("a").await;
+    let cluster = Cluster::start().await;
+    let client = cluster.client_with("a", short_lease).await;
     let guard = client.rw_lock("x").write_owned().await.expect("free");
     let report = cluster.server.stop().await;
     assert_eq!((report.is_clean, report.loans), (false, 1));
@@ -236,7 +221,7 @@ async fn guard_stays_valid_until_its_deadline_after_the_server_stops() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_clean_stop_the_next_server_does_not_wait() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client("a").await;
     drop(client.rw_lock("x").write().await.expect("free"));
     client.close().await;
@@ -254,40 +239,17 @@ async fn after_a_clean_stop_the_next_server_does_not_wait() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stop_with_a_session_open_is_not_clean_and_the_next_server_waits() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let _client = cluster.client("a").await;
     assert!(!cluster.server.stop().await.is_clean);
-    let next = Node::builder().listen("127.0.0.1:0").lease(LEASE);
+    let next = Node::builder().listen("127.0.0.1:0").lease(LONG);
     let next = next.data_dir(cluster.dir.path()).start().await;
     assert!(next.expect("started").status().grace > Duration::ZERO);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn holder_reconnects_to_restarted_server_within_a_second() {
-    let cluster = Cluster::new(LONG).await;
-    let client = cluster.client("a").await;
-    let guard = client.rw_lock("x").write_owned().await.expect("free");
-    cluster.server.stop().await;
-    until("the client detects the disconnect", || {
-        !client.is_connected()
-    })
-    .await;
-    let next = Node::builder().listen(&*cluster.endpoint).lease(LONG);
-    let next = next.data_dir(cluster.dir.path()).start().await;
-    let next = next.expect("started");
-    let back = async {
-        while !client.is_connected() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    };
-    let back = tokio::time::timeout(Duration::from_secs(1), back).await;
-    assert!(back.is_ok() && guard.is_valid());
-    drop(next);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_paused_beyond_its_lease_resumes_without_the_lock() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let mut holder = Process::holder(&cluster.endpoint);
     let fence: u64 = holder.heard("held").await;
     holder.signal(rustix::process::Signal::STOP);
@@ -305,7 +267,7 @@ async fn holder_paused_beyond_its_lease_resumes_without_the_lock() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_of_killed_holder_is_free_after_its_lease() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let mut holder = Process::holder(&cluster.endpoint);
     let fence: u64 = holder.heard("held").await;
     let client = cluster.client("b").await;
@@ -315,30 +277,9 @@ async fn lock_of_killed_holder_is_free_after_its_lease() {
     let (guard, granted_at) = granted(waiting).await;
     assert!(guard.fence() > fence);
     assert!(
-        granted_at >= killed.after(LEASE / 2),
+        granted_at >= killed.after(SHORT_LEASE / 2),
         "granted while most of the holder's lease was left"
     );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn server_restarted_after_a_crash_waits_for_earlier_leases() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let mut first = Process::server(dir.path(), LEASE);
-    let endpoint: String = first.heard("listens").await;
-    let client = connect(&endpoint, "a").await;
-    let guard = client.rw_lock("x").write_owned().await.expect("free");
-    first.signal(rustix::process::Signal::KILL);
-    first.ended().await;
-
-    let mut second = Process::server(dir.path(), LEASE);
-    let endpoint: String = second.heard("listens").await;
-    let grace: u64 = second.heard("grace").await;
-    assert!(grace > 0 && u128::from(grace) <= LeaseTerms::wait(LEASE).as_millis());
-    let waiting = next(&connect(&endpoint, "b").await, "x");
-    let loss = watch(&guard).await;
-    let (theirs, granted_at) = granted(waiting).await;
-    assert!(loss.last_valid < granted_at, "two clients held the lock");
-    assert!(theirs.fence() > guard.fence());
 }
 
 /// Returns `true` if the last entry in a server's borrower list is a removal.
@@ -451,4 +392,68 @@ async fn crashed_server_without_borrowers_grants_immediately() {
     let mut second = Process::server(dir.path(), LONG);
     let endpoint: String = second.heard("listens").await;
     drop(write(&connect(&endpoint, "c").await, "x").await);
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn outage_shorter_than_the_lease_has_no_effect() {
+        let cluster = Cluster::with_lease(SHORT_LEASE).await;
+        let proxy = Proxy::to(&cluster.endpoint).await;
+        let client = connect(&proxy.endpoint, "a").await;
+        let guard = client.rw_lock("x").write_owned().await.expect("free");
+        proxy.set(Cable::Held);
+        let third = now().after(SHORT_LEASE / 3);
+        until("a third of a lease", || now() >= third).await;
+        proxy.set(Cable::Good);
+        let later = now().after(SHORT_LEASE);
+        until("a whole lease", || now() >= later).await;
+        assert!(guard.is_valid());
+        assert_eq!(proxy.connections(), 1);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn holder_reconnects_to_restarted_server_within_a_second() {
+        let cluster = Cluster::start().await;
+        let client = cluster.client("a").await;
+        let guard = client.rw_lock("x").write_owned().await.expect("free");
+        cluster.server.stop().await;
+        until("the client detects the disconnect", || {
+            !client.is_connected()
+        })
+        .await;
+        let next = Node::builder().listen(&*cluster.endpoint).lease(LONG);
+        let next = next.data_dir(cluster.dir.path()).start().await;
+        let next = next.expect("started");
+        let back = async {
+            while !client.is_connected() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let back = tokio::time::timeout(Duration::from_secs(1), back).await;
+        assert!(back.is_ok() && guard.is_valid());
+        drop(next);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn server_restarted_after_a_crash_waits_for_earlier_leases() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut first = Process::server(dir.path(), SHORT_LEASE);
+        let endpoint: String = first.heard("listens").await;
+        let client = connect(&endpoint, "a").await;
+        let guard = client.rw_lock("x").write_owned().await.expect("free");
+        first.signal(rustix::process::Signal::KILL);
+        first.ended().await;
+
+        let mut second = Process::server(dir.path(), SHORT_LEASE);
+        let endpoint: String = second.heard("listens").await;
+        let grace: u64 = second.heard("grace").await;
+        assert!(grace > 0 && u128::from(grace) <= LeaseTerms::wait(SHORT_LEASE).as_millis());
+        let waiting = next(&connect(&endpoint, "b").await, "x");
+        let loss = watch(&guard).await;
+        let (theirs, granted_at) = granted(waiting).await;
+        assert!(loss.last_valid < granted_at, "two clients held the lock");
+        assert!(theirs.fence() > guard.fence());
+    }
 }

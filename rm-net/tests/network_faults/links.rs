@@ -17,8 +17,6 @@ use rm_test_support::net::{
 };
 use rm_test_support::proxy::{Cable, Proxy};
 
-/// A lease that exceeds every timeout, so a request that succeeds did not wait for its expiry.
-const LONG: Duration = Duration::from_secs(60);
 const SHORT: Duration = Duration::from_secs(2);
 
 /// Breaks the link, and restores it once the client has noticed.
@@ -70,7 +68,7 @@ impl Usage {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_hello_costs_no_lock() {
-    let cluster = Cluster::with(LONG, |node| node.hello_timeout(Duration::from_secs(1))).await;
+    let cluster = Cluster::with(|node| node.hello_timeout(Duration::from_secs(1))).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = connect(&proxy.endpoint, "late").await;
     let guard = client.rw_lock("x").write_owned().await.expect("free");
@@ -88,7 +86,7 @@ async fn a_late_hello_costs_no_lock() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn link_failures_under_load_lose_no_lock_and_no_credit() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let mut clients = Vec::new();
     let read_paths = [defaults, background_reads, defaults];
     for (name, read_path) in ["a", "b", "c"].into_iter().zip(read_paths) {
@@ -160,22 +158,8 @@ async fn link_failures_under_load_lose_no_lock_and_no_credit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connection_dropped_by_a_middlebox_is_replaced_before_the_lease_expires() {
-    let cluster = Cluster::new(SHORT).await;
-    let proxy = Proxy::to(&cluster.endpoint).await;
-    let client = connect(&proxy.endpoint, "a").await;
-    let guard = client.rw_lock("x").write_owned().await.expect("free");
-    proxy.forget();
-    let later = now().after(SHORT * 2);
-    until("two leases have passed", || now() >= later).await;
-    assert!(guard.is_valid());
-    assert!((2..=3).contains(&proxy.connections()));
-    assert_no_panics();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_and_releases_made_while_disconnected_are_sent_after_reconnect() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let a = connect(&proxy.endpoint, "a").await;
     let b = cluster.client("b").await;
@@ -209,7 +193,7 @@ async fn requests_and_releases_made_while_disconnected_are_sent_after_reconnect(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stalled_holder_keeps_its_lock_despite_many_recalls() {
-    let cluster = Cluster::with(LONG, |builder| builder.window_items(256)).await;
+    let cluster = Cluster::with(|builder| builder.window_items(256)).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let a = connect(&proxy.endpoint, "a").await;
     let b = cluster.client("b").await;
@@ -243,7 +227,7 @@ async fn stalled_holder_keeps_its_lock_despite_many_recalls() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_without_holds_fails_over_to_another_server() {
-    let (first, second) = (Cluster::new(LONG).await, Cluster::new(LONG).await);
+    let (first, second) = (Cluster::start().await, Cluster::start().await);
     let proxy = Proxy::to(&first.endpoint).await;
     // A client refuses two standalone servers that respond at the same time.
     let standby = Proxy::to(&second.endpoint).await;
@@ -296,76 +280,8 @@ mod hostile {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn mismatched_hello_does_not_end_the_session() {
-        let cluster = Cluster::new(SHORT).await;
-        let (mut raw, good) = lent(&cluster).await;
-        let (mut beyond, mut boot, mut older) = (good.clone(), good.clone(), good.clone());
-        beyond.next_expected = u64::MAX;
-        // Build a hello message from a different process, with a ticket (proof of identity) that is
-        // valid for that process.
-        let another = hello(b"by hand");
-        (boot.boot, boot.ticket) = (another.boot, another.ticket);
-        boot.next_expected = 2;
-        older.session += 1;
-        older.next_expected = 2;
-        for bad in [beyond, boot, older] {
-            let answer = first_answer(&cluster, &bad).await;
-            assert!(matches!(answer, Some(Body::Gone { .. })), "{answer:?}");
-        }
-        // The rejected attempts to resume the session have not displaced its original connection.
-        raw.say(Body::Renew { sent: 2, heard: 1 }).await;
-        raw.hear_until("an answer", |body| match body {
-            Body::RenewAck { sent: 2, .. } => Some(()),
-            _ => None,
-        })
-        .await;
-        drop(raw);
-        cluster.assert_nothing_is_left().await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn protocol_violator_cannot_resume_and_its_lease_is_waited_out() {
-        let cluster = Cluster::new(SHORT).await;
-        let (mut raw, good) = lent(&cluster).await;
-        raw.items(9, vec![item(b"x", want(2, all()))]).await;
-        raw.refusal().await;
-        let answer = first_answer(&cluster, &good).await;
-        assert!(matches!(answer, Some(Body::Gone { .. })), "{answer:?}");
-        assert_eq!(cluster.server.status().sessions, 1);
-        cluster.assert_nothing_is_left().await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn constant_reconnects_neither_disturb_others_nor_renew_the_lease() {
-        rm_test_support::net::undisturbed(async |cluster| {
-            let (raw, again) = lent(cluster).await;
-            let other = cluster.client("other").await;
-            let lock = other.rw_lock("x");
-            let next = tokio::spawn(lock.write_owned().into_future());
-            // Reconnect as fast as possible, for longer than the lease.
-            let mut open = vec![raw];
-            let mut times = 0;
-            while !next.is_finished() {
-                let mut raw = cluster.raw().await;
-                raw.say(Body::Hello(again.clone())).await;
-                open.push(raw);
-                times += 1;
-                if open.len() > 64 {
-                    open.clear();
-                }
-            }
-            assert!(times > 100, "{times}");
-            let guard = within("the lock is free after the lease", next).await;
-            assert!(guard.expect("no panic").expect("granted").is_valid());
-            drop(open);
-            other.close().await;
-        })
-        .await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn new_connection_replaces_the_old_and_receives_unacknowledged_items() {
-        let cluster = Cluster::new(SHORT).await;
+        let cluster = Cluster::start().await;
         let (mut former, again) = lent(&cluster).await;
         let mut later = cluster.raw().await;
         later.say(Body::Hello(again.clone())).await;
@@ -389,74 +305,165 @@ mod hostile {
             .await;
         cluster.assert_nothing_is_left().await;
     }
-}
 
-/// The server has lost its state. The client asks to resume its session, and the server answers
-/// that the session is unknown.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn holder_keeps_its_lock_until_the_deadline_if_server_forgot_the_session() {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
-        .await
-        .expect("a port");
-    let endpoint = listener.local_addr().expect("bound").to_string();
-    let server = tokio::spawn(async move {
-        let accept = async || Raw::over(listener.accept().await.expect("accepted").0);
-        let mut raw = accept().await;
-        raw.hear().await;
-        raw.say(rm_test_support::net::welcome(SHORT)).await;
-        let mut granted = false;
-        while !granted {
-            match raw.hear().await.expect("a want") {
-                Body::Renew { sent, .. } => {
-                    let length = SHORT;
-                    raw.say(Body::RenewAck { sent, length }).await;
-                }
-                Body::Data { items, .. } => {
-                    if let Some(Message::Want(want)) = items.first().map(|item| &item.message) {
-                        let grant = rm_test_support::net::grant(want, all(), 2, 100);
-                        raw.items(1, vec![item(b"x", grant)]).await;
-                        granted = true;
+    mod timed {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn mismatched_hello_does_not_end_the_session() {
+            let cluster = Cluster::with_lease(SHORT).await;
+            let (mut raw, good) = lent(&cluster).await;
+            let (mut beyond, mut boot, mut older) = (good.clone(), good.clone(), good.clone());
+            beyond.next_expected = u64::MAX;
+            // Build a hello message from a different process, with a ticket (proof of identity)
+            // that is valid for that process.
+            let another = hello(b"by hand");
+            (boot.boot, boot.ticket) = (another.boot, another.ticket);
+            boot.next_expected = 2;
+            older.session += 1;
+            older.next_expected = 2;
+            for bad in [beyond, boot, older] {
+                let answer = first_answer(&cluster, &bad).await;
+                assert!(matches!(answer, Some(Body::Gone { .. })), "{answer:?}");
+            }
+            // The rejected attempts to resume the session have not displaced its original
+            // connection.
+            raw.say(Body::Renew { sent: 2, heard: 1 }).await;
+            raw.hear_until("an answer", |body| match body {
+                Body::RenewAck { sent: 2, .. } => Some(()),
+                _ => None,
+            })
+            .await;
+            drop(raw);
+            cluster.assert_nothing_is_left().await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn protocol_violator_cannot_resume_and_its_lease_is_waited_out() {
+            let cluster = Cluster::with_lease(SHORT).await;
+            let (mut raw, good) = lent(&cluster).await;
+            raw.items(9, vec![item(b"x", want(2, all()))]).await;
+            raw.refusal().await;
+            let answer = first_answer(&cluster, &good).await;
+            assert!(matches!(answer, Some(Body::Gone { .. })), "{answer:?}");
+            assert_eq!(cluster.server.status().sessions, 1);
+            cluster.assert_nothing_is_left().await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn constant_reconnects_neither_disturb_others_nor_renew_the_lease() {
+            rm_test_support::net::undisturbed(async |cluster| {
+                let (raw, again) = lent(cluster).await;
+                let other = cluster.client("other").await;
+                let lock = other.rw_lock("x");
+                let next = tokio::spawn(lock.write_owned().into_future());
+                // Reconnect as fast as possible, for longer than the lease.
+                let mut open = vec![raw];
+                let mut times = 0;
+                while !next.is_finished() {
+                    let mut raw = cluster.raw().await;
+                    raw.say(Body::Hello(again.clone())).await;
+                    open.push(raw);
+                    times += 1;
+                    if open.len() > 64 {
+                        open.clear();
                     }
                 }
-                _ => {}
-            }
+                assert!(times > 100, "{times}");
+                let guard = within("the lock is free after the lease", next).await;
+                assert!(guard.expect("no panic").expect("granted").is_valid());
+                drop(open);
+                other.close().await;
+            })
+            .await;
         }
-        // Wait until the client has received the grant.
-        raw.hear_until("an acknowledgement", |body| match body {
-            Body::Data { ack: 1, .. } => Some(()),
-            _ => None,
-        })
-        .await;
-        drop(raw);
-        // The client asks again while it holds the lock, and then opens a new session.
-        let mut first = None;
-        loop {
-            let mut raw = accept().await;
-            let Some(Body::Hello(next)) = raw.hear().await else {
-                // The client gave up during this attempt.
-                continue;
-            };
-            let hello = first.get_or_insert_with(|| next.clone());
-            if next.session != hello.session {
-                break (hello.clone(), next);
-            }
-            let reason = "a new life".into();
-            raw.say(Body::Gone { reason }).await;
-            raw.end().await;
-        }
-    });
-    let client = connect(&endpoint, "client").await;
-    let lock = client.rw_lock("x");
-    let guard = lock.write().await.expect("granted");
-    let mut last_valid = now();
-    let started = last_valid;
-    while guard.is_valid() {
-        last_valid = now();
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    assert!(last_valid.since(started) > SHORT / 2, "lost too early");
-    let (again, next) = within("the next session", server).await.expect("no panic");
-    assert_eq!((again.session, again.reg, again.next_expected), (1, 1, 2));
-    assert_eq!((next.session, next.reg, next.next_expected), (2, 0, 1));
-    assert_no_panics();
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn connection_dropped_by_a_middlebox_is_replaced_before_the_lease_expires() {
+        let cluster = Cluster::with_lease(SHORT).await;
+        let proxy = Proxy::to(&cluster.endpoint).await;
+        let client = connect(&proxy.endpoint, "a").await;
+        let guard = client.rw_lock("x").write_owned().await.expect("free");
+        proxy.forget();
+        let later = now().after(SHORT * 2);
+        until("two leases have passed", || now() >= later).await;
+        assert!(guard.is_valid());
+        assert!((2..=3).contains(&proxy.connections()));
+        assert_no_panics();
+    }
+
+    /// The server has lost its state. The client asks to resume its session, and the server answers
+    /// that the session is unknown.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn holder_keeps_its_lock_until_the_deadline_if_server_forgot_the_session() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
+            .await
+            .expect("a port");
+        let endpoint = listener.local_addr().expect("bound").to_string();
+        let server = tokio::spawn(async move {
+            let accept = async || Raw::over(listener.accept().await.expect("accepted").0);
+            let mut raw = accept().await;
+            raw.hear().await;
+            raw.say(rm_test_support::net::welcome(SHORT)).await;
+            let mut granted = false;
+            while !granted {
+                match raw.hear().await.expect("a want") {
+                    Body::Renew { sent, .. } => {
+                        let length = SHORT;
+                        raw.say(Body::RenewAck { sent, length }).await;
+                    }
+                    Body::Data { items, .. } => {
+                        if let Some(Message::Want(want)) = items.first().map(|item| &item.message) {
+                            let grant = rm_test_support::net::grant(want, all(), 2, 100);
+                            raw.items(1, vec![item(b"x", grant)]).await;
+                            granted = true;
+                        }
+                    }
+                    _ => {}
+                }
+            }
+            // Wait until the client has received the grant.
+            raw.hear_until("an acknowledgement", |body| match body {
+                Body::Data { ack: 1, .. } => Some(()),
+                _ => None,
+            })
+            .await;
+            drop(raw);
+            // The client asks again while it holds the lock, and then opens a new session.
+            let mut first = None;
+            loop {
+                let mut raw = accept().await;
+                let Some(Body::Hello(next)) = raw.hear().await else {
+                    // The client gave up during this attempt.
+                    continue;
+                };
+                let hello = first.get_or_insert_with(|| next.clone());
+                if next.session != hello.session {
+                    break (hello.clone(), next);
+                }
+                let reason = "a new life".into();
+                raw.say(Body::Gone { reason }).await;
+                raw.end().await;
+            }
+        });
+        let client = connect(&endpoint, "client").await;
+        let lock = client.rw_lock("x");
+        let guard = lock.write().await.expect("granted");
+        let mut last_valid = now();
+        let started = last_valid;
+        while guard.is_valid() {
+            last_valid = now();
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        assert!(last_valid.since(started) > SHORT / 2, "lost too early");
+        let (again, next) = within("the next session", server).await.expect("no panic");
+        assert_eq!((again.session, again.reg, again.next_expected), (1, 1, 2));
+        assert_eq!((next.session, next.reg, next.next_expected), (2, 0, 1));
+        assert_no_panics();
+    }
 }

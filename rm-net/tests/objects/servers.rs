@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use rm_net::{Client, Node};
-use rm_test_support::net::connect;
+use rm_test_support::net::{LONG_LEASE, connect};
 use rm_test_support::proxy::Proxy;
 use tempfile::TempDir;
 
@@ -35,7 +35,7 @@ impl ObjectServers {
         let dir = self.dir.path();
         let others = ["n1", "n2"].into_iter().filter(|other| *other != name);
         let builder = Node::builder().name(name).listen(address(dir, name));
-        let builder = builder.data_dir(dir.join(name)).objects();
+        let builder = builder.data_dir(dir.join(name)).lease(LONG_LEASE).objects();
         let builder = others.fold(builder, |builder, other| {
             builder.object_server(other, address(dir, other))
         });
@@ -67,6 +67,7 @@ impl Proxied {
         let dir = tempfile::tempdir().expect("a directory");
         let builder = Node::builder().name("n1").listen("127.0.0.1:0");
         let node = builder
+            .lease(LONG_LEASE)
             .data_dir(dir.path())
             .objects()
             .start()

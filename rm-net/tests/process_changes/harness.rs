@@ -8,19 +8,16 @@ use std::path::Path;
 use std::pin::Pin;
 use std::process::Command;
 use std::task::{Context, Waker};
-use std::time::Duration;
 use std::{env, fs};
 
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::{ForkResult, Pid, alarm, fork};
 use rm_core::runtime::block_on;
 use rm_net::{Client, Node, NodeBuilder};
-use rm_test_support::net::connect;
+use rm_test_support::net::{LONG_LEASE, connect};
+pub(crate) use rm_test_support::process::TIMEOUT;
 use rm_test_support::wait::wait_at_most;
 use tempfile::TempDir;
-
-/// How long a step may take before it counts as hanging.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Set in the process that runs the body of a test.
 const IS_ISOLATED: &str = "PROCESS_CHANGES_IS_ISOLATED";
@@ -146,7 +143,7 @@ impl TestServer {
 /// Returns a builder for a server whose socket and data are in `dir`.
 pub(crate) fn builder(dir: &Path) -> NodeBuilder {
     let builder = Node::builder().name("n1").listen(endpoint(dir));
-    builder.data_dir(dir.join("data"))
+    builder.data_dir(dir.join("data")).lease(LONG_LEASE)
 }
 
 fn endpoint(dir: &Path) -> String {

@@ -55,7 +55,7 @@ fn stalled_reader(lease: Duration) -> (Runtime, Cluster, Client) {
         .build()
         .expect("a runtime");
     let (cluster, client) = runtime.block_on(async {
-        let cluster = Cluster::new(lease).await;
+        let cluster = Cluster::with_lease(lease).await;
         let (client, mut streak) = (cluster.client_with("a", long_cache).await, 0);
         for number in 0..20_000 {
             streak = if is_read_here(&client, number).await {
@@ -91,25 +91,11 @@ fn recall_is_answered_after_the_runtime_has_shut_down() {
 }
 
 #[test]
-fn lease_is_renewed_while_the_runtime_is_stalled() {
-    let lease = Duration::from_secs(2);
-    let (_runtime, cluster, client) = stalled_reader(lease);
-    let guard = client
-        .rw_lock("0")
-        .write_owned()
-        .blocking()
-        .expect("cached");
-    let other = cluster.server.rw_lock("0");
-    assert!(other.write().timeout(2 * lease).blocking().is_err());
-    assert!(guard.is_valid());
-}
-
-#[test]
 fn default_client_leaves_the_panic_hook_alone_on_a_runtime_without_an_io_driver() {
     static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
     let with_io = Builder::new_current_thread().enable_all().build();
     let with_io = with_io.expect("a runtime");
-    let cluster = with_io.block_on(Cluster::new(LEASE));
+    let cluster = with_io.block_on(Cluster::start());
     let client = with_io.block_on(Client::connect(&cluster.endpoint));
     let client = client.expect("connected");
     let (this, former) = (thread::current().id(), panic::take_hook());
@@ -142,9 +128,27 @@ fn default_client_leaves_the_panic_hook_alone_on_a_runtime_without_an_io_driver(
 
 #[tokio::test]
 async fn background_thread_reads_by_default() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = Client::connect(&cluster.endpoint).await.expect("connected");
     for number in 0..100 {
         assert!(!is_read_here(&client, number).await);
+    }
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn lease_is_renewed_while_the_runtime_is_stalled() {
+        let lease = Duration::from_secs(2);
+        let (_runtime, cluster, client) = stalled_reader(lease);
+        let guard = client
+            .rw_lock("0")
+            .write_owned()
+            .blocking()
+            .expect("cached");
+        let other = cluster.server.rw_lock("0");
+        assert!(other.write().timeout(2 * lease).blocking().is_err());
+        assert!(guard.is_valid());
     }
 }

@@ -13,7 +13,6 @@ use rm_test_support::net::process::{Process, Turns};
 use rm_test_support::net::{Cluster, assert_no_panics, within};
 use tokio::task::JoinHandle;
 
-const LEASE: Duration = Duration::from_secs(15);
 const HOLD: Duration = Duration::from_millis(50);
 /// The number of requests made by the client whose wait is measured.
 const TIMES: u32 = 20;
@@ -106,7 +105,7 @@ async fn assert_waits(lock: &RwLock, turns: Turns, bound: Duration) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_writer_among_eight_processes_that_read_half_of_the_time_is_not_starved() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let _readers = flood_of_processes(&cluster, 8, READERS).await;
     let writer = cluster.client("writer").await;
     assert_waits(&writer.rw_lock("x"), WRITER, 2 * HOLD).await;
@@ -114,7 +113,7 @@ async fn a_writer_among_eight_processes_that_read_half_of_the_time_is_not_starve
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writer_is_not_starved_by_a_process_that_reads_continuously() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let _reader = flood_of_processes(&cluster, 1, READER_WITHOUT_A_GAP).await;
     let writer = cluster.client("writer").await;
     assert_waits(&writer.rw_lock("x"), WRITER, 2 * HOLD).await;
@@ -122,7 +121,7 @@ async fn writer_is_not_starved_by_a_process_that_reads_continuously() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reader_among_four_writing_processes_waits_only_for_earlier_requests() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let _writers = flood_of_processes(&cluster, 4, WRITERS).await;
     let reader = cluster.client("reader").await;
     assert_waits(&reader.rw_lock("x"), READER, 10 * WRITERS.hold).await;
@@ -130,7 +129,7 @@ async fn reader_among_four_writing_processes_waits_only_for_earlier_requests() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writer_is_not_starved_by_local_reading_tasks() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client("client").await;
     let lock = client.rw_lock("x");
     // Together, the readers hold the lock continuously.
@@ -140,7 +139,7 @@ async fn writer_is_not_starved_by_local_reading_tasks() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reader_among_local_writing_tasks_waits_only_for_earlier_requests() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client("client").await;
     let lock = client.rw_lock("x");
     let _writers = Tasks::start(&lock, 4, WRITERS);
@@ -149,7 +148,7 @@ async fn reader_among_local_writing_tasks_waits_only_for_earlier_requests() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writer_is_not_starved_by_local_and_remote_readers() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let _processes = flood_of_processes(&cluster, 4, READER_WITHOUT_A_GAP).await;
     let client = cluster.client("client").await;
     let lock = client.rw_lock("x");

@@ -13,13 +13,11 @@ use futures_util::future::join_all;
 use rm_net::Node;
 use rm_rwlock::guarded::{DataGuard, DataReadGuard, Guarded};
 use rm_rwlock::{AcquireError, RwLock};
+use rm_test_support::net::TIMEOUT;
 use tokio::time::timeout;
 
 /// A duration that is long enough for a few thousand requests.
 const SHORT: Duration = Duration::from_millis(5);
-
-/// A timeout that only a hang can exceed.
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Polls a future once. The poll counts against the current task's tokio scheduling budget.
 fn inspect<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {

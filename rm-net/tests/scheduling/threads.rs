@@ -24,33 +24,6 @@ fn one_thread() -> Runtime {
     runtime.expect("a runtime")
 }
 
-#[tokio::test]
-async fn blocking_the_runtime_beyond_the_lease_loses_no_lock() {
-    let cluster = Cluster::new(LEASE).await;
-    let client = cluster.client("a").await;
-    let guard = client.rw_lock("x").write_owned().await.expect("free");
-    // This blocks the runtime's only thread.
-    thread::sleep(2 * LEASE);
-    assert!(guard.is_valid());
-    assert!(client.is_connected());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tasks_that_block_all_threads_of_a_runtime_for_longer_than_the_lease_keep_their_locks() {
-    let cluster = Cluster::new(LEASE).await;
-    let client = cluster.client("a").await;
-    let mut tasks = JoinSet::new();
-    for name in ["x", "y"] {
-        let lock = client.rw_lock(name);
-        tasks.spawn(async move {
-            let guard = lock.write().await.expect("free");
-            thread::sleep(2 * LEASE);
-            guard.is_valid()
-        });
-    }
-    assert_eq!(tasks.join_all().await, [true, true]);
-}
-
 /// Asserts that a blocking request of one client times out while the other client holds the lock,
 /// and succeeds after the release.
 fn assert_blocking_request_times_out(clients: &[Client; 2]) {
@@ -68,14 +41,14 @@ fn assert_blocking_request_times_out(clients: &[Client; 2]) {
 #[test]
 fn blocking_request_times_out_without_a_running_runtime() {
     let runtime = one_thread();
-    let cluster = runtime.block_on(Cluster::new(LEASE));
+    let cluster = runtime.block_on(Cluster::start());
     let clients = ["a", "b"].map(|name| runtime.block_on(cluster.client(name)));
     assert_blocking_request_times_out(&clients);
 }
 
 #[tokio::test]
 async fn blocking_request_times_out_on_a_single_threaded_runtime() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let clients = [cluster.client("a").await, cluster.client("b").await];
     assert_blocking_request_times_out(&clients);
 }
@@ -84,7 +57,7 @@ async fn blocking_request_times_out_on_a_single_threaded_runtime() {
 fn static_client_outlives_the_runtime_that_created_it() {
     static CLIENT: OnceLock<Client> = OnceLock::new();
     let cluster = one_thread().block_on(async {
-        let cluster = Cluster::new(LEASE).await;
+        let cluster = Cluster::start().await;
         let client = cluster.client("a").await;
         drop(client.rw_lock("x").write().await.expect("free"));
         CLIENT.set(client).expect("the static is set only once");
@@ -101,7 +74,7 @@ fn static_client_outlives_the_runtime_that_created_it() {
 
 #[test]
 fn a_client_needs_no_runtime_at_all() {
-    let cluster = one_thread().block_on(Cluster::new(LEASE));
+    let cluster = one_thread().block_on(Cluster::start());
     // This executor only parks the thread; there is no runtime.
     let client = block_on(connect(&cluster.endpoint, "a"));
     let lock = client.rw_lock("x");
@@ -154,7 +127,7 @@ fn thread_local_guard_is_released_when_the_thread_exits() {
     thread_local! {
         static KEPT: RefCell<Option<(OwnedWriteGuard, Client)>> = const { RefCell::new(None) };
     }
-    let cluster = one_thread().block_on(Cluster::new(TIMEOUT));
+    let cluster = one_thread().block_on(Cluster::start());
     let other = block_on(connect(&cluster.endpoint, "other"));
     let lock = other.rw_lock("x");
     let endpoint = cluster.endpoint.clone();
@@ -173,4 +146,36 @@ fn thread_local_guard_is_released_when_the_thread_exits() {
     let granted = lock.write().timeout(TIMEOUT).blocking();
     assert!(granted.is_ok_and(|guard| guard.is_valid()));
     holder.join().expect("the thread does not panic");
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn blocking_the_runtime_beyond_the_lease_loses_no_lock() {
+        let cluster = Cluster::with_lease(LEASE).await;
+        let client = cluster.client("a").await;
+        let guard = client.rw_lock("x").write_owned().await.expect("free");
+        // This blocks the runtime's only thread.
+        thread::sleep(2 * LEASE);
+        assert!(guard.is_valid());
+        assert!(client.is_connected());
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn tasks_that_block_all_threads_of_a_runtime_for_longer_than_the_lease_keep_their_locks()
+    {
+        let cluster = Cluster::with_lease(LEASE).await;
+        let client = cluster.client("a").await;
+        let mut tasks = JoinSet::new();
+        for name in ["x", "y"] {
+            let lock = client.rw_lock(name);
+            tasks.spawn(async move {
+                let guard = lock.write().await.expect("free");
+                thread::sleep(2 * LEASE);
+                guard.is_valid()
+            });
+        }
+        assert_eq!(tasks.join_all().await, [true, true]);
+    }
 }

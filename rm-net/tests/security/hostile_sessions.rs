@@ -6,11 +6,11 @@ use rm_core::message::{Message, Refusal};
 use rm_core::session::Ticket;
 use rm_core::session::packet::{Body, Hello, Item, RefuseCode};
 use rm_core::view;
-use rm_test_support::net::{Cluster, LEASE, RW, credit, hello, item, undisturbed, want};
+use rm_test_support::net::{Cluster, LONG_LEASE, RW, credit, hello, item, undisturbed, want};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn knowing_an_incarnation_number_does_not_allow_session_takeover() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client("victim").await;
     let lock = client.rw_lock("x");
     let guard = lock.write().await.expect("granted");
@@ -54,7 +54,7 @@ async fn knowing_an_incarnation_number_does_not_allow_session_takeover() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_session_cannot_create_unlimited_resources() {
     const MOST: usize = 10;
-    let cluster = Cluster::with(LEASE, |builder| builder.session_resources_max(MOST)).await;
+    let cluster = Cluster::with(|builder| builder.session_resources_max(MOST)).await;
     let mut raw = cluster.session(b"raw").await;
     let items = (1..=MOST as u64 + 5)
         .map(|n| item(format!("name/{n}").as_bytes(), want(n, credit(1, 0))))
@@ -93,43 +93,8 @@ async fn one_session_cannot_create_unlimited_resources() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn views_and_report_acks_from_debtors_are_rejected() {
-    undisturbed(async |cluster| {
-        let member = view::Member {
-            name: b"mallory".to_vec(),
-            reg: 7,
-            address: "127.0.0.1:1".into(),
-            state: view::MemberState::Full,
-            weight: 1,
-        };
-        let epoch = cluster.server.status().epoch;
-        let forged = epoch + 1_000;
-        let forged_view = view::View::new(forged, LEASE, vec![member]).expect("a view");
-        let ack = Body::ReportAck {
-            epoch: forged,
-            reg: 7,
-            part: 0,
-            is_active: true,
-            borrowers: None,
-        };
-        for body in [Body::View(forged_view.into()), ack] {
-            let mut raw = cluster.session(b"raw").await;
-            raw.say(body).await;
-            let (code, text) = raw.refusal().await;
-            assert_eq!(code, RefuseCode::Protocol);
-            assert!(
-                text.contains("sent a packet that only a creditor may send"),
-                "{text}"
-            );
-        }
-        assert_eq!(cluster.server.status().epoch, epoch);
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peer_cannot_withdraw_or_replace_another_clients_request() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let holder = cluster.client("holder").await;
     let lock = holder.rw_lock("x");
     let held = lock.write().await.expect("granted");
@@ -161,4 +126,43 @@ async fn peer_cannot_withdraw_or_replace_another_clients_request() {
         matches!(message, Message::Grant(_)).then_some(())
     });
     granted.await;
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn views_and_report_acks_from_debtors_are_rejected() {
+        undisturbed(async |cluster| {
+            let member = view::Member {
+                name: b"mallory".to_vec(),
+                reg: 7,
+                address: "127.0.0.1:1".into(),
+                state: view::MemberState::Full,
+                weight: 1,
+            };
+            let epoch = cluster.server.status().epoch;
+            let forged = epoch + 1_000;
+            let forged_view = view::View::new(forged, LONG_LEASE, vec![member]).expect("a view");
+            let ack = Body::ReportAck {
+                epoch: forged,
+                reg: 7,
+                part: 0,
+                is_active: true,
+                borrowers: None,
+            };
+            for body in [Body::View(forged_view.into()), ack] {
+                let mut raw = cluster.session(b"raw").await;
+                raw.say(body).await;
+                let (code, text) = raw.refusal().await;
+                assert_eq!(code, RefuseCode::Protocol);
+                assert!(
+                    text.contains("sent a packet that only a creditor may send"),
+                    "{text}"
+                );
+            }
+            assert_eq!(cluster.server.status().epoch, epoch);
+        })
+        .await;
+    }
 }

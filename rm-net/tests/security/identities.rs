@@ -5,7 +5,7 @@ use rm_core::access::{Action, Rule, Rules};
 use rm_core::session::packet::RefuseCode;
 use rm_net::{Client, ConnectError, TlsConfig, TlsFiles};
 use rm_rwlock::AcquireError;
-use rm_test_support::net::{Cluster, LEASE, within};
+use rm_test_support::net::{Cluster, within};
 use rm_test_support::pki::{CertificateAuthority, Good, Pki};
 
 fn allow(who: &str, what: Action) -> Rule {
@@ -33,7 +33,7 @@ async fn certificate_identity_determines_write_access() {
         vec![],
     );
     let rules = rules.expect("rules");
-    let cluster = Cluster::with(LEASE, |node| node.tls(tls).rules(rules)).await;
+    let cluster = Cluster::with(|node| node.tls(tls).rules(rules)).await;
     let connect = async |name: &str| {
         let files = TlsFiles::default()
             .identity(
@@ -76,7 +76,7 @@ async fn unix_socket_identity_is_the_user_id() {
     let uid = rustix::process::getuid().as_raw();
     let me = allow(&format!("unix:uid={uid}"), Action::Write);
     let rules = Rules::new(vec![me], vec![]).expect("rules");
-    let cluster = Cluster::with(LEASE, |node| node.listen(&socket).rules(rules)).await;
+    let cluster = Cluster::with(|node| node.listen(&socket).rules(rules)).await;
     let here = Client::connect(&socket).await.expect("connected");
     drop(here.rw_lock("x").write().await.expect("allowed"));
     // Over TCP, the same process is anonymous.

@@ -12,7 +12,6 @@ use rm_test_support::proxy::{Cable, Proxy};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 
-const LEASE: Duration = Duration::from_secs(10);
 /// The server's host names in certificates.
 const HERE: [&str; 2] = ["127.0.0.1", "localhost"];
 
@@ -37,7 +36,7 @@ impl Secured {
         let config = TlsConfig::load(server_files(&pki)).expect("loaded");
         let tls = config.clone();
         let timeout = Duration::from_secs(2);
-        let cluster = Cluster::with(LEASE, |node| node.tls(tls).hello_timeout(timeout)).await;
+        let cluster = Cluster::with(|node| node.tls(tls).hello_timeout(timeout)).await;
         Self {
             pki,
             authority,
@@ -239,7 +238,7 @@ async fn plaintext_connection_to_tls_port_is_diagnosed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_connection_to_plaintext_port_is_diagnosed() {
     let secured = Secured::new().await;
-    let plain = Cluster::new(LEASE).await;
+    let plain = Cluster::start().await;
     let config = TlsConfig::load(secured.client_files()).expect("loaded");
     let builder = Client::builder().endpoint(&plain.endpoint).tls(config);
     match within("an answer", builder.connect()).await {
@@ -428,7 +427,7 @@ async fn locks_work_over_a_unix_socket() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("rm.sock");
     let socket = format!("unix:{}", path.display());
-    let cluster = Cluster::with(LEASE, |node| node.listen(&socket)).await;
+    let cluster = Cluster::with(|node| node.listen(&socket)).await;
     assert_eq!(cluster.server.addresses()[1].to_string(), socket);
     let client = Client::connect(&socket).await.expect("connected");
     drop(client.rw_lock("x").write().await.expect("granted"));
@@ -441,7 +440,7 @@ async fn locks_work_over_a_unix_socket() {
 async fn another_identity_cannot_resume_a_session() {
     let dir = tempfile::tempdir().expect("a directory");
     let socket = format!("unix:{}", dir.path().join("rm.sock").display());
-    let cluster = Cluster::with(LEASE, |node| node.listen(&socket)).await;
+    let cluster = Cluster::with(|node| node.listen(&socket)).await;
     let mut hello = rm_test_support::net::hello(b"v");
     let mut raw = Raw::connect(&cluster.endpoint).await;
     let opening = raw.packet(Body::Hello(hello.clone()));

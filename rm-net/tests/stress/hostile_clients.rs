@@ -176,7 +176,7 @@ mod before_hello {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn client_with_a_fast_clock_is_reported_and_does_not_distort_wait_times() {
-        let cluster = Cluster::new(Duration::from_secs(60)).await;
+        let cluster = Cluster::start().await;
         let half_an_hour = 1_800_000_000_000;
         let mut raw = cluster.raw().await;
         let mut say = async |body| {

@@ -16,7 +16,7 @@ use tokio::net::TcpSocket;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_handles_responses_to_many_concurrent_requests() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::with_lease(LEASE).await;
     let client = cluster.client("busy").await;
     let tasks: Vec<_> = (0..1_000)
         .map(|n| {
@@ -184,7 +184,7 @@ mod limits {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn node_wide_limit_on_wants_applies_across_debtors() {
-        let cluster = Cluster::with(LEASE, |builder| builder.wants_max(10)).await;
+        let cluster = Cluster::with(|builder| builder.lease(LEASE).wants_max(10)).await;
         let holder = cluster.client("holder").await;
         let lock = holder.rw_lock("x");
         let guard = lock.write().await.expect("free");

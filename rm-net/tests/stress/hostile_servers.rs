@@ -122,7 +122,7 @@ async fn next_endpoint_is_tried_after_a_refusal() {
         raw
     })
     .await;
-    let good = rm_test_support::net::Cluster::new(LEASE).await;
+    let good = rm_test_support::net::Cluster::with_lease(LEASE).await;
     let both = Client::builder().endpoint(&unwilling);
     let both = both.endpoint(&good.endpoint).connect_timeout(TIMEOUT);
     let client = both.connect().await.expect("the second endpoint works");
@@ -158,7 +158,7 @@ async fn connecting_times_out_if_no_renewal_is_answered_despite_a_long_lease() {
     .await;
     let client = Client::builder()
         .endpoint(&endpoint)
-        .connect_timeout(TIMEOUT / 4);
+        .connect_timeout(Duration::from_secs(5));
     let error = text(within("an error", client.connect()).await);
     assert!(error.contains("did not answer in time"), "{error}");
 }
@@ -170,9 +170,10 @@ async fn next_endpoint_is_tried_if_no_renewal_is_answered() {
         raw
     })
     .await;
-    let good = rm_test_support::net::Cluster::new(LEASE).await;
+    let good = rm_test_support::net::Cluster::with_lease(LEASE).await;
     let client = Client::builder().endpoint(&mute).endpoint(&good.endpoint);
-    let client = client.connect_timeout(TIMEOUT).connect().await;
+    let client = client.connect_timeout(Duration::from_secs(20));
+    let client = client.connect().await;
     let client = client.expect("the second endpoint works");
     drop(client.rw_lock("x").write().await.expect("granted"));
 }

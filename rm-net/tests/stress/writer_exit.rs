@@ -53,7 +53,7 @@ async fn no_session_is_left(server: &Node) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_survive_closing_the_client() {
     for count in COUNTS {
-        let cluster = Cluster::new(LONG).await;
+        let cluster = Cluster::start().await;
         let client = cluster.client_with("writer", long_cache).await;
         write(&client, count).await;
         client.close().await;
@@ -65,7 +65,7 @@ async fn values_survive_closing_the_client() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_survive_dropping_the_client() {
     for count in COUNTS {
-        let cluster = Cluster::new(LONG).await;
+        let cluster = Cluster::start().await;
         let client = cluster.client_with("writer", long_cache).await;
         write(&client, count).await;
         drop(client);
@@ -78,7 +78,7 @@ async fn values_survive_dropping_the_client() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_survive_a_graceful_client_shutdown() {
     for count in COUNTS {
-        let cluster = Cluster::new(LONG).await;
+        let cluster = Cluster::start().await;
         let client = cluster.client_with("writer", long_cache).await;
         write(&client, count).await;
         assert!(client.shut_down_gracefully(LONG).await.is_complete);
@@ -90,7 +90,7 @@ async fn values_survive_a_graceful_client_shutdown() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_survive_stopping_a_relay() {
     for count in COUNTS {
-        let cluster = Cluster::new(LONG).await;
+        let cluster = Cluster::start().await;
         let relay = Node::builder()
             .name("relay")
             .listen("127.0.0.1:0")
@@ -115,7 +115,7 @@ async fn values_survive_stopping_a_relay() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_survive_a_runtime_that_shuts_down_before_its_client() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let count = COUNTS[0];
     let endpoint = cluster.endpoint.clone();
     let ended = tokio::task::spawn_blocking(move || {
@@ -139,7 +139,7 @@ async fn values_survive_process_exit() {
     // If the client is dropped without being closed, the process exits without waiting for the
     // client to finish sending. Only data that fits in the socket buffers then reaches the server.
     for (count, closes) in [(COUNTS[0], false), (COUNTS[0], true), (COUNTS[1], true)] {
-        let cluster = Cluster::new(LONG).await;
+        let cluster = Cluster::start().await;
         let mut writer = Process::writer(&cluster.endpoint, count, closes);
         writer.ended_within(process::MANY).await;
         no_session_is_left(&cluster.server).await;
@@ -150,7 +150,7 @@ async fn values_survive_process_exit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn process_that_exits_right_after_its_last_use_leaves_no_lock_behind() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     for _ in 0..50 {
         let mut passer_by = Process::passer_by(&cluster.endpoint);
         passer_by.ended_within(process::MANY).await;
@@ -160,7 +160,7 @@ async fn process_that_exits_right_after_its_last_use_leaves_no_lock_behind() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_survive_closing_the_client_while_disconnected() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = connect_with(&proxy.endpoint, "writer", long_cache).await;
     let count = COUNTS[0];
@@ -185,7 +185,7 @@ async fn values_survive_closing_the_client_while_the_link_is_stalled() {
     // sends when it disconnects.
     const COUNT: usize = 270;
     let value = |n: usize| vec![n as u8; 60_000];
-    let cluster = Cluster::with(LONG, |builder| builder.value_bytes_max(60_000)).await;
+    let cluster = Cluster::with(|builder| builder.value_bytes_max(60_000)).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = Client::builder().name("writer").endpoint(&proxy.endpoint);
     let client = client.value_bytes_max(60_000).connect().await;

@@ -224,7 +224,7 @@ async fn pile_up_behind_two_agents_is_explained_without_scrolling() {
         return;
     };
     let (daemon, page) = http::daemon(&["--lease", "5m"]);
-    let agents = ["host-a", "host-b"].map(|name| Agent::with(&daemon, "5m", &["--name", name]));
+    let agents = ["host-a", "host-b"].map(|name| Agent::with(&daemon, &["--name", name]));
     let hold = |agent: &Agent, flags: &[&str]| {
         Running::start(agent.rmctl(&[&["hold", "volumes/42"], flags].concat()))
     };

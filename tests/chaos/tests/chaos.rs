@@ -153,18 +153,22 @@ async fn judged(more: &[&str]) -> (String, bool, String) {
     judged.await.expect("no panic")
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn late_write_of_a_paused_holder_is_fenced_and_passes_the_checks() {
-    let (record, is_good, said) = judged(&["--careless", "100"]).await;
-    assert!(is_good, "{said}");
-    assert!(record.contains(" refused "), "{record}");
-    assert!(record.contains(" lost LeaseExpired"), "{record}");
-}
+mod timed {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn client_that_ignores_its_loss_is_detected() {
-    let (_, is_good, said) = judged(&["--careless", "100", "--ignore-loss"]).await;
-    assert!(!is_good, "{said}");
-    assert!(said.contains("was refused by the register"), "{said}");
-    assert!(said.contains("two conflicting holds overlap"), "{said}");
+    #[tokio::test(flavor = "multi_thread")]
+    async fn late_write_of_a_paused_holder_is_fenced_and_passes_the_checks() {
+        let (record, is_good, said) = judged(&["--careless", "100"]).await;
+        assert!(is_good, "{said}");
+        assert!(record.contains(" refused "), "{record}");
+        assert!(record.contains(" lost LeaseExpired"), "{record}");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn client_that_ignores_its_loss_is_detected() {
+        let (_, is_good, said) = judged(&["--careless", "100", "--ignore-loss"]).await;
+        assert!(!is_good, "{said}");
+        assert!(said.contains("was refused by the register"), "{said}");
+        assert!(said.contains("two conflicting holds overlap"), "{said}");
+    }
 }

@@ -3,8 +3,6 @@
 //!
 //! This file has a single test, because a process has only one global recorder.
 
-use std::time::Duration;
-
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rm_net::telemetry::{describe, names};
 use rm_test_support::net::{Cluster, until, within};
@@ -27,7 +25,7 @@ async fn each_metric_is_recorded_under_its_name() {
     metrics::set_global_recorder(recorder).expect("no other recorder is installed");
     describe();
 
-    let cluster = Cluster::with(Duration::from_secs(10), |builder| builder.objects()).await;
+    let cluster = Cluster::with(|builder| builder.objects()).await;
     let (one, two) = (cluster.client("one").await, cluster.client("two").await);
     let (mine, theirs) = (one.rw_lock("x"), two.rw_lock("x"));
     let writer = within("granted", mine.write().into_future())

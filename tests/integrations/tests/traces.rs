@@ -3,8 +3,6 @@
 //!
 //! This file has a single test, because a process has only one source of trace contexts.
 
-use std::time::Duration;
-
 use opentelemetry::trace::{SpanContext, TracerProvider as _};
 use opentelemetry_sdk::trace::{InMemorySpanExporter, SdkTracerProvider, SpanData};
 use rm_core::runtime::trace::set_source;
@@ -48,7 +46,7 @@ async fn waiter_links_to_its_holder_and_the_holder_receives_the_waiters_trace() 
         "the source can be set only once"
     );
 
-    let cluster = Cluster::new(Duration::from_secs(10)).await;
+    let cluster = Cluster::start().await;
     let (one, two) = (cluster.client("one").await, cluster.client("two").await);
     let held = one.rw_lock("x");
     let writer = held.write().label("resize");

@@ -11,8 +11,8 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 
-/// The timeout for a line of output and for the exit of a process.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout after which any wait of a test counts as a hang. It is not a limit on speed.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A child process that is killed and reaped on drop. Dereferences to [`Child`].
 #[derive(Debug)]

@@ -3,8 +3,6 @@
 #[path = "../../../rm-net/examples/seats/mod.rs"]
 mod seats;
 
-use std::time::Duration;
-
 use rm_net::{AcquireError, ClientBuilder};
 use rm_test_support::net::{Cluster, within};
 use seats::{Seats, Train};
@@ -12,7 +10,7 @@ use seats::{Seats, Train};
 #[tokio::test]
 async fn clients_exclude_each_other_only_from_the_same_seats() {
     const TRAIN: Train = Train { seats: 40 };
-    let cluster = Cluster::with(Duration::from_secs(60), |server| server.register(TRAIN)).await;
+    let cluster = Cluster::with(|server| server.register(TRAIN)).await;
     let register = |client: ClientBuilder| client.register(TRAIN);
     let first = cluster.client_with("first", register).await;
     let second = cluster.client_with("second", register).await;

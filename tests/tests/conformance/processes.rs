@@ -10,16 +10,12 @@ use std::time::Duration;
 
 use rm_rwlock::RwLock;
 use rm_test_support::net::process::{Process, Turns};
-use rm_test_support::net::{Cluster, background_reads, defaults, until_async, within};
+use rm_test_support::net::{Cluster, TIMEOUT, background_reads, defaults, until_async, within};
 use tokio::task::{JoinSet, yield_now};
-
-/// A timeout that expires only if there is a bug.
-const TIMEOUT: Duration = Duration::from_secs(60);
-const LEASE: Duration = Duration::from_secs(15);
 
 /// Starts a server and its clients. Returns a handle to one lock at each node, the server's first.
 async fn start(clients: usize) -> (Cluster, Vec<RwLock>) {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let mut locks = vec![cluster.server.rw_lock("x")];
     for number in 0..clients {
         let read_path = [defaults, background_reads][number % 2];

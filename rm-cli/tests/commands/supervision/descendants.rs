@@ -11,12 +11,12 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::killed::{is_granted, local_server, proc_file, suspend_past_the_keeper};
 
 /// Work that prints its process ID and ignores SIGTERM.
-pub(crate) const STUBBORN: &str = "trap '' TERM; echo $$; exec sleep 100";
+pub(crate) const STUBBORN: &str = "trap '' TERM; echo $$; exec sleep 600";
 /// Work that prints its process ID.
-pub(crate) const PLAIN: &str = "echo $$; exec sleep 100";
+pub(crate) const PLAIN: &str = "echo $$; exec sleep 600";
 /// Work that prints its process ID, reports SIGTERM, and echoes one line.
 const ECHO: &str = "trap 'echo term' TERM; echo $$; until read line; do :; done; echo $line";
-const UNDER_TIMEOUT: &str = r#"timeout 100 sh -c "$WORK"; true"#;
+const UNDER_TIMEOUT: &str = r#"timeout 600 sh -c "$WORK"; true"#;
 
 /// Returns a command that runs `script` in Bash, with `work` in the variable `WORK`.
 fn job(server: &Daemon, args: &[&str], script: &str, work: &str) -> Command {
@@ -68,12 +68,12 @@ fn work_in_another_group_is_dead_before_the_next_grant() {
     let (server, _dir) = local_server();
     for script in [
         UNDER_TIMEOUT,
-        r#"timeout 100 timeout 100 sh -c "$WORK"; true"#,
+        r#"timeout 600 timeout 600 sh -c "$WORK"; true"#,
         r#"set -m; sh -c "$WORK" & wait"#,
-        r#"(env -i timeout 100 sh -c "$WORK" &); read line"#,
-        r#"timeout 100 sh -c 'echo $$; kill -STOP 0'; read line"#,
-        r#"timeout 100 sh -c 'echo $$; while :; do timeout 100 sleep 100 & sleep .01; done'; true"#,
-        r#"timeout 100 "$RMCTL" lock y -- timeout 100 sh -c "$WORK"; true"#,
+        r#"(env -i timeout 600 sh -c "$WORK" &); read line"#,
+        r#"timeout 600 sh -c 'echo $$; kill -STOP 0'; read line"#,
+        r#"timeout 600 sh -c 'echo $$; while :; do timeout 600 sleep 600 & sleep .01; done'; true"#,
+        r#"timeout 600 "$RMCTL" lock y -- timeout 600 sh -c "$WORK"; true"#,
     ] {
         let (mut holder, work) = start(&server, &["lock", "x"], script, STUBBORN);
         holder.signal(Signal::KILL);
@@ -136,7 +136,7 @@ fn a_suspended_nested_call_keeps_its_lock_for_a_job_whose_parent_has_died() {
 
 #[test]
 fn a_child_that_rmctl_inherited_is_not_signaled() {
-    let script = r#"set -m; sleep 100 >&- 2>&- & echo $!
+    let script = r#"set -m; sleep 600 >&- 2>&- & echo $!
         exec "$0" lock x -- sh -c 'echo $PPID; read line'"#;
     for kills_keeper in [false, true] {
         let server = Daemon::start();
@@ -195,7 +195,7 @@ fn a_signal_that_ends_the_command_also_ends_work_in_another_group() {
 #[test]
 fn a_trapped_or_user_signal_also_ends_work_in_another_group() {
     let server = Daemon::start();
-    let trapping = r#"trap 'exit 1' TERM; timeout 100 sh -c "$WORK" & wait"#;
+    let trapping = r#"trap 'exit 1' TERM; timeout 600 sh -c "$WORK" & wait"#;
     for (script, signal) in [(trapping, Signal::TERM), (UNDER_TIMEOUT, Signal::USR1)] {
         let (holder, work) = start(&server, &["lock", "x"], script, PLAIN);
         holder.signal(signal);
@@ -207,7 +207,7 @@ fn a_trapped_or_user_signal_also_ends_work_in_another_group() {
 #[test]
 fn a_command_that_ends_normally_leaves_its_background_jobs() {
     let server = Daemon::start();
-    let script = "set -m; sleep 100 >&- 2>&- & echo $!";
+    let script = "set -m; sleep 600 >&- 2>&- & echo $!";
     let (mut holder, work) = start(&server, &["lock", "x"], script, "");
     assert_eq!(holder.end().code(), Some(0));
     assert!(is_alive(&work));
@@ -227,8 +227,13 @@ const KEEPER_AND_FRONT: [usize; 2] = [1, 2];
 #[test]
 fn the_command_of_a_suspended_rmctl_is_killed() {
     let assert_killed = |generations| {
-        let server = Daemon::start_with_lease("2s");
-        let (mut holder, work) = start(&server, &["lock", "x"], UNDER_TIMEOUT, STUBBORN);
+        let server = Daemon::start();
+        let (mut holder, work) = start(
+            &server,
+            &["lock", "--lease=2s", "x"],
+            UNDER_TIMEOUT,
+            STUBBORN,
+        );
         let suspended = suspend(&parent_of(&parent_of(&work)), generations);
         wait_until("the work has ended", || !is_alive(&work));
         signal(&suspended, Signal::CONT);
@@ -244,14 +249,14 @@ fn the_command_of_a_suspended_rmctl_is_killed() {
 #[test]
 fn a_suspended_rmctl_obeys_on_lost() {
     let assert_obeyed = |generations| {
-        let server = Daemon::start_with_lease("2s");
+        let server = Daemon::start();
         let run = |args| {
             let (holder, command) = start(&server, args, r#"exec sh -c "$WORK""#, ECHO);
             suspend(&command, generations);
             holder
         };
-        let mut term = run(&["lock", "--on-lost", "term", "x"]);
-        let mut notify = run(&["lock", "--on-lost", "notify", "y"]);
+        let mut term = run(&["lock", "--lease=2s", "--on-lost", "term", "x"]);
+        let mut notify = run(&["lock", "--lease=2s", "--on-lost", "notify", "y"]);
         assert!(is_granted(&server, "20", &["y"]));
         assert_eq!(term.lines.next().as_deref(), Some("term"));
         assert_echoes(&mut term);

@@ -18,21 +18,21 @@ use super::killed::{is_granted, local_server};
 use super::terminal::open_terminal;
 
 /// A program that prints `$0` and its process ID.
-const PLAIN: &str = r#"echo "$0 $$" >&2; exec sleep 100"#;
+const PLAIN: &str = r#"echo "$0 $$" >&2; exec sleep 600"#;
 /// Like [`PLAIN`], but it ignores SIGINT as a background job does.
-const DEAF: &str = r#"trap '' INT; echo "$0 $$" >&2; exec sleep 100"#;
+const DEAF: &str = r#"trap '' INT; echo "$0 $$" >&2; exec sleep 600"#;
 
 /// The shell scripts whose job must be dead before the next grant.
 const JOBS: [(&str, &str); 12] = [
     ("child", r#"sh -c "$PLAIN" $0; true"#),
-    ("group", r#"timeout 100 sh -c "$PLAIN" $0; true"#),
-    ("orphan", r#"(timeout 100 sh -c "$PLAIN" $0 &); sleep 100"#),
+    ("group", r#"timeout 600 sh -c "$PLAIN" $0; true"#),
+    ("orphan", r#"(timeout 600 sh -c "$PLAIN" $0 &); sleep 600"#),
     ("awaited", r#"setsid -fw sh -c "$PLAIN" $0; true"#),
     ("wait", r#"setsid sh -c "$PLAIN" $0 & wait"#),
-    ("wait-all", r#"sleep 100 & setsid sh -c "$PLAIN" $0 & wait"#),
+    ("wait-all", r#"sleep 600 & setsid sh -c "$PLAIN" $0 & wait"#),
     (
         "wait-handler",
-        r#"setsid sh -c "$PLAIN" $0 & timeout 100 sleep 100 & wait"#,
+        r#"setsid sh -c "$PLAIN" $0 & timeout 600 sleep 600 & wait"#,
     ),
     (
         "wait-logged",
@@ -42,7 +42,7 @@ const JOBS: [(&str, &str); 12] = [
     ("captured", r#"text=$(setsid sh -c "$DEAF" $0); true"#),
     (
         "awaited-orphan",
-        r#"setsid -fw sh -c '(sh -c "$PLAIN" $0 &); sleep 100' $0; true"#,
+        r#"setsid -fw sh -c '(sh -c "$PLAIN" $0 &); sleep 600' $0; true"#,
     ),
     (
         "nested",
@@ -55,14 +55,14 @@ const DAEMONS: [(&str, &str); 2] = [
     ("forked", r#"setsid -f sh -c "$PLAIN" $0"#),
     (
         "nested-daemon",
-        r#""$RMCTL" lock --verbose $0 -- sh -c 'setsid -f sh -c "$PLAIN" $0; sleep 100' $0 </dev/null"#,
+        r#""$RMCTL" lock --verbose $0 -- sh -c 'setsid -f sh -c "$PLAIN" $0; sleep 600' $0 </dev/null"#,
     ),
 ];
 
 /// The scripts whose job is a daemon only if the shell does not ignore SIGINT itself.
 const BACKGROUND: [(&str, &str); 2] = [
-    ("busy", r#"setsid sh -c "$PLAIN" $0 & sleep 100; true"#),
-    ("reading", r#"setsid sh -c "$PLAIN" $0 & text=$(sleep 100)"#),
+    ("busy", r#"setsid sh -c "$PLAIN" $0 & sleep 600; true"#),
+    ("reading", r#"setsid sh -c "$PLAIN" $0 & text=$(sleep 600)"#),
 ];
 
 /// The state that `rmctl` inherits.

@@ -106,7 +106,7 @@ fn the_time_limit_of_an_operation_kills_the_work() {
     let server = Daemon::start();
     let args = ["op", "run", "--limit", "3s", "--exclusive", "x", "work"];
     let script = r#"sh -c "$WORK" $PPID & wait"#;
-    let interrupting = "trap '' TERM; echo $$; kill -TERM $0; exec sleep 100";
+    let interrupting = "trap '' TERM; echo $$; kill -TERM $0; exec sleep 600";
     let (mut holder, work) = start(&server, &args, script, interrupting);
     assert_eq!(holder.end().code(), Some(113));
     assert!(!is_alive(&work));

@@ -20,7 +20,7 @@ const JOB: [&str; 4] = ["--", "sh", "-c", "sleep 1000 & echo $PPID; wait"];
 pub(crate) fn local_server() -> (Daemon, tempfile::TempDir) {
     let dir = tempfile::tempdir().expect("a directory");
     let socket = format!("unix:{}/socket", dir.path().display());
-    let mut server = Daemon::start_with(&["--lease", "1h", "--listen", &socket]);
+    let mut server = Daemon::start_with(&["--listen", &socket]);
     server.address = socket;
     (server, dir)
 }
@@ -69,9 +69,10 @@ pub(crate) fn is_granted(server: &Daemon, wait: &str, flags: &[&str]) -> bool {
 }
 
 /// Starts a command that has acquired `x` and waits for `y`. Also returns the holder of `y`.
-fn start_waiter(server: &Daemon) -> (Running, Running) {
+fn start_waiter(server: &Daemon, flags: &[&str]) -> (Running, Running) {
     let blocker = server.hold(&["y"], "read line");
-    let waiter = Running::start(server.rmctl(&["lock", "x", "y", "--", "true"]));
+    let args = [&["lock"], flags, &["x", "y", "--", "true"]].concat();
+    let waiter = Running::start(server.rmctl(&args));
     wait_until("the request waits", || {
         stdout(&server.run(&["show", "y"])).contains("waits")
     });
@@ -97,8 +98,8 @@ fn locks_of_a_killed_command_are_reclaimed() {
 
 #[test]
 fn agent_reclaims_the_locks_of_a_killed_command() {
-    let server = Daemon::start_with_lease("1h");
-    let agent = Agent::of(&server, "1h");
+    let server = Daemon::start();
+    let agent = Agent::of(&server);
     let holder = Running::start(agent.rmctl(&[&["lock", "x"], &JOB[..]].concat()));
     holder.lines.next().expect("the lock is acquired");
     holder.signal(Signal::KILL);
@@ -142,7 +143,7 @@ fn suspended_rmctl_kills_the_command_of_a_killed_keeper() {
 #[test]
 fn killing_the_parent_of_the_command_kills_rmctl() {
     let (server, _dir) = local_server();
-    let output = server.run(&["lock", "x", "--", "sh", "-c", "kill -9 $PPID; sleep 100"]);
+    let output = server.run(&["lock", "x", "--", "sh", "-c", "kill -9 $PPID; sleep 600"]);
     assert_eq!(output.status.signal(), Some(Signal::KILL.as_raw()));
 }
 
@@ -168,7 +169,7 @@ fn suspended_keeper_kills_the_command_of_a_killed_rmctl() {
 #[test]
 fn command_that_is_killed_while_waiting_strands_nothing() {
     let (server, _dir) = local_server();
-    let (waiter, _blocker) = start_waiter(&server);
+    let (waiter, _blocker) = start_waiter(&server, &[]);
     waiter.signal(Signal::KILL);
     assert!(is_granted(&server, "20", &[]));
 }
@@ -176,15 +177,15 @@ fn command_that_is_killed_while_waiting_strands_nothing() {
 #[test]
 fn keeper_that_is_killed_while_waiting_strands_nothing() {
     let (server, _dir) = local_server();
-    let (waiter, _blocker) = start_waiter(&server);
+    let (waiter, _blocker) = start_waiter(&server, &[]);
     signal(&keeper_of(&waiter), Signal::KILL);
     assert!(is_granted(&server, "20", &[]));
 }
 
 #[test]
 fn suspended_waiter_loses_its_locks_and_does_not_start_its_command() {
-    let server = Daemon::start_with_lease("2s");
-    let (mut waiter, mut blocker) = start_waiter(&server);
+    let server = Daemon::start();
+    let (mut waiter, mut blocker) = start_waiter(&server, &["--lease=2s"]);
     waiter.signal(Signal::STOP);
     blocker.close_stdin();
     assert!(is_granted(&server, "20", &["y"]));
@@ -224,7 +225,7 @@ fn command_does_not_inherit_the_proof() {
 
 #[test]
 fn short_lease_frees_the_lock_over_tcp() {
-    let server = Daemon::start_with_lease("1h");
+    let server = Daemon::start();
     let holders = [
         &["hold", "--lease", "2s", "x"][..],
         &["lock", "--lease", "2s", "y"],
@@ -243,7 +244,7 @@ fn unusable_lease_is_explained() {
         (&["0.5"][..], 64, "between 1s and 1h"),
         (&["soon"], 64, "between 1s and 1h"),
         (&["3s", "--file"], 64, "--file"),
-        (&["1m"], 0, "cannot exceed the server's lease"),
+        (&["1h"], 0, "cannot exceed the server's lease"),
     ] {
         let output = server.run(&[&["lock", "--lease"], flags, &["x", "--", "true"]].concat());
         assert_eq!(code(&output), Some(exit), "{flags:?}");

@@ -29,7 +29,7 @@ fn a_lost_lock_stops_an_awaited_job() {
     for (args, script, work) in [
         (&["lock", "x"][..], AWAITED, STUBBORN),
         (&["lock", "x"], r#"setsid sh -c "$WORK" | cat"#, STUBBORN),
-        (&["lock", "x"], AWAITED, "(sleep 100 & echo $!); read line"),
+        (&["lock", "x"], AWAITED, "(sleep 600 & echo $!); read line"),
         (&["lock", "--on-lost", "term", "x"], AWAITED, PLAIN),
         (
             &["op", "run", "--exclusive", "x", "work"],
@@ -90,8 +90,8 @@ fn a_killed_rmctl_kills_a_job_whose_parent_an_earlier_signal_has_killed() {
 
 #[test]
 fn a_suspended_rmctl_kills_an_awaited_job() {
-    let server = Daemon::start_with_lease("2s");
-    let (holder, work) = start(&server, &["lock", "x"], AWAITED, STUBBORN);
+    let server = Daemon::start();
+    let (holder, work) = start(&server, &["lock", "--lease=2s", "x"], AWAITED, STUBBORN);
     holder.signal(Signal::STOP);
     wait_until("the work has ended", || !is_alive(&work));
 }

@@ -127,7 +127,7 @@ fn ctrl_z_stops_the_job_until_the_shell_resumes_it() {
 #[test]
 fn ctrl_c_stops_the_job_of_a_command_that_handles_it() {
     let daemon = Daemon::start();
-    let script = "trap 'sleep 1; exit 1' INT; setsid -fw sh -c 'echo job $$; exec sleep 100'";
+    let script = "trap 'sleep 1; exit 1' INT; setsid -fw sh -c 'echo job $$; exec sleep 600'";
     let mut person = TerminalUser::starts(&daemon, script);
     let line = person.screen.find("job ").expect("the job starts");
     person.types(CTRL_C);
@@ -138,7 +138,7 @@ fn ctrl_c_stops_the_job_of_a_command_that_handles_it() {
 #[test]
 fn command_that_succeeds_after_ctrl_c_leaves_its_background_jobs() {
     let daemon = Daemon::start();
-    let script = "trap : INT; sleep 100 <&- >&- 2>&- & echo job $!; read line; exit 0";
+    let script = "trap : INT; sleep 600 <&- >&- 2>&- & echo job $!; read line; exit 0";
     // `stty` waits until the command has the terminal.
     let mut person = TerminalUser::starts(&daemon, &format!("stty echo; trap '' HUP; {script}"));
     let line = person.screen.find("job ").expect("the job starts");
@@ -153,7 +153,7 @@ fn command_that_succeeds_after_ctrl_c_leaves_its_background_jobs() {
 #[test]
 fn only_later_sessions_become_daemons_after_ctrl_c() {
     let daemon = Daemon::start();
-    let script = "trap : INT; setsid -fw sh -c 'echo job $$; exec sleep 100'
+    let script = "trap : INT; setsid -fw sh -c 'echo job $$; exec sleep 600'
         while sleep 0.3; do setsid -f sleep 5; done";
     let args = [&RMCTL, "lock", "--verbose", "x", "--", "sh", "-c", script];
     let mut person = TerminalUser::runs(&daemon, &args);

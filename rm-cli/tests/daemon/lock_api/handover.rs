@@ -183,19 +183,6 @@ fn repeated_release_still_succeeds() {
     assert_eq!(Api::start(&server, &dir, &[]).delete(&released), 204);
 }
 
-#[test]
-fn successor_without_the_api_blocks_the_lock_until_its_deadline() {
-    let flags = ["--lease", "4s", "--drain-timeout", "0"];
-    let (server, mut api, dir) = start(&flags);
-    let (_, deadline) = hold_with_deadline(&api, 4_000);
-    api.terminate();
-
-    let mut command = wrapped_agent(&[], &dir);
-    command.args(["--creditor", &server.address]).args(flags);
-    let _successor = Listening::start(&mut command).unwrap();
-    assert_granted_only_after(&server, deadline);
-}
-
 /// Acquires a hold and stops the agent. Returns the hold's path, and the text of the handover file.
 fn save(body: &Value) -> (String, String) {
     let (_server, mut api, _dir) = start(&QUICK);
@@ -258,4 +245,21 @@ fn refusal_during_the_drain_names_the_agent() {
         (503, &json!("the agent is stopping"))
     );
     assert!(stdout(&server.run(&["show", "a"])).contains("write"));
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn successor_without_the_api_blocks_the_lock_until_its_deadline() {
+        let flags = ["--lease", "4s", "--drain-timeout", "0"];
+        let (server, mut api, dir) = start(&flags);
+        let (_, deadline) = hold_with_deadline(&api, 4_000);
+        api.terminate();
+
+        let mut command = wrapped_agent(&[], &dir);
+        command.args(["--creditor", &server.address]).args(flags);
+        let _successor = Listening::start(&mut command).unwrap();
+        assert_granted_only_after(&server, deadline);
+    }
 }

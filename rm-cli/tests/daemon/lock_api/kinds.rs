@@ -83,21 +83,6 @@ fn each_listed_name_gets_its_token_and_its_strongest_mode() {
     assert_eq!(attempt(&api, json!({"name": "b"})), 409);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn free_locks_at_a_distant_server_are_fetched_together() {
-    let server = Daemon::start();
-    let link = Proxy::to(&server.address).await;
-    link.set_delays(Duration::from_millis(100), Duration::ZERO);
-    let dir = tempfile::tempdir().unwrap();
-    let api = Api::at(&[], &link.endpoint, &dir, &[]);
-
-    // One round trip for each lock would take 8 s.
-    let lock = |number: u32| json!({ "name": number.to_string() });
-    let locks: Vec<_> = (0..80).map(lock).collect();
-    let (_, (_, answer)) = api.decide(&json!({"locks": locks, "timeout_ms": 5_000}));
-    assert_eq!(answer["state"], "held");
-}
-
 #[test]
 fn refusal_names_the_busy_lock_and_leaves_none_held() {
     let (server, api, _dir) = start(&[]);
@@ -129,7 +114,7 @@ fn lock_that_is_revoked_during_the_wait_is_acquired_again() {
     let mut rival = server.hold(&["a"], "cat");
 
     holder.close_stdin();
-    server.hold(&["b"], "true");
+    server.hold(&["b"], "true").end();
     let waiting = api.renew(&hold, "held");
     assert_eq!(waiting.1["state"], "waiting");
 
@@ -237,4 +222,23 @@ fn names_of_all_holds_are_limited() {
     assert_eq!(attempt(&api, json!({"name": "b"})), 429);
     assert_eq!(api.delete(&hold), 204);
     api.hold(&json!({"name": "b"}));
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn free_locks_at_a_distant_server_are_fetched_together() {
+        let server = Daemon::start();
+        let link = Proxy::to(&server.address).await;
+        link.set_delays(Duration::from_millis(100), Duration::ZERO);
+        let dir = tempfile::tempdir().unwrap();
+        let api = Api::at(&[], &link.endpoint, &dir, &[]);
+
+        // One round trip for each lock would take 8 s.
+        let lock = |number: u32| json!({ "name": number.to_string() });
+        let locks: Vec<_> = (0..80).map(lock).collect();
+        let (_, (_, answer)) = api.decide(&json!({"locks": locks, "timeout_ms": 5_000}));
+        assert_eq!(answer["state"], "held");
+    }
 }

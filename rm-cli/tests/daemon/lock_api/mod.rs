@@ -173,28 +173,6 @@ fn revoked_lock_is_kept_until_its_caller_releases_it() {
 }
 
 #[test]
-fn revoked_lock_is_freed_at_its_deadline_despite_a_long_lease() {
-    let (server, api, _dir) = start_at(Daemon::start_with_lease("3s"), &[]);
-    let (_, deadline) = hold_with_deadline(&api, 3_600_000);
-    let _release = Running::start(server.rmctl(&["release", "a", "--force", "--reason", "T-7"]));
-    assert_granted_only_after(&server, deadline);
-}
-
-#[test]
-fn lock_outlasts_the_agent_until_its_deadline() {
-    for signal in [Signal::KILL, Signal::INT] {
-        let (server, mut api, dir) =
-            start_at(Daemon::start_with_lease("3s"), &["--drain-timeout", "0"]);
-        let (hold, deadline) = hold_with_deadline(&api, 60_000);
-        api.agent.child.signal(signal);
-        api.agent.child.wait().unwrap();
-        let successor = Api::start(&server, &dir, &[]);
-        assert_eq!(successor.renew(&hold, "held").0, 410);
-        assert_granted_only_after(&server, deadline);
-    }
-}
-
-#[test]
 fn agent_without_holds_frees_its_cached_locks_when_it_stops() {
     let (server, mut api, _dir) = start(&[]);
     assert_eq!(api.delete(&api.hold(&json!({"name": "a"})).0), 204);
@@ -355,5 +333,32 @@ fn server_and_public_address_are_refused() {
         let output = finish(command);
         assert_eq!(code(&output), Some(78));
         assert!(stderr(&output).contains(hint), "{output:?}");
+    }
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn revoked_lock_is_freed_at_its_deadline_despite_a_long_lease() {
+        let (server, api, _dir) = start_at(Daemon::start_with_lease("3s"), &[]);
+        let (_, deadline) = hold_with_deadline(&api, 3_600_000);
+        let _release =
+            Running::start(server.rmctl(&["release", "a", "--force", "--reason", "T-7"]));
+        assert_granted_only_after(&server, deadline);
+    }
+
+    #[test]
+    fn lock_outlasts_the_agent_until_its_deadline() {
+        for signal in [Signal::KILL, Signal::INT] {
+            let (server, mut api, dir) =
+                start_at(Daemon::start_with_lease("3s"), &["--drain-timeout", "0"]);
+            let (hold, deadline) = hold_with_deadline(&api, 60_000);
+            api.agent.child.signal(signal);
+            api.agent.child.wait().unwrap();
+            let successor = Api::start(&server, &dir, &[]);
+            assert_eq!(successor.renew(&hold, "held").0, 410);
+            assert_granted_only_after(&server, deadline);
+        }
     }
 }

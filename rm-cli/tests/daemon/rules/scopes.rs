@@ -63,7 +63,7 @@ fn locks_of_every_member_are_found_through_a_relay() {
     let names = Vec::from_iter(names.iter().map(String::as_str));
     let _holder = members[1].hold(&names, "read line");
 
-    let agent = Agent::with(&members[0], "15s", &flags);
+    let agent = Agent::with(&members[0], &flags);
     let listed = || objects(&agent.run(&["--json", "ls"])).len();
     wait_until("all locks are listed", || listed() == names.len());
     for name in names {

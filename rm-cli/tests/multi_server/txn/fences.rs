@@ -29,9 +29,15 @@ fn late_write(servers: &ObjectServers, locks: &Daemon, outer: &[&str], inner: &s
     ok(&locks.run(&[
         "release", "--force", "--reason", "r", "--type", type_name, "outer",
     ]));
-    let _successor = locks.hold(outer, "read line");
+    let mut successor = locks.hold(outer, "read line");
     job.close_stdin();
-    job.lines.next().expect("an exit code")
+    let exit_code = job.lines.next().expect("an exit code");
+
+    // A killed holder would block its locks for a lease.
+    job.end();
+    successor.close_stdin();
+    successor.end();
+    exit_code
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::context::NodeContext;
 use crate::sys::executor::{Executor, Threads};
 use crate::transport::Transport;
 
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A handler that sends each connection its number, in the `part` field of a `ReportAck`.
 struct Greeter {
@@ -102,7 +102,7 @@ fn accept() -> (Arc<NodeContext>, Hello, Arc<Peer>) {
         name: b"server".to_vec(),
         boot: Boot(1),
         reg: 1,
-        terms: LeaseTerms::new(3 * TIMEOUT).expect("a lease"),
+        terms: LeaseTerms::new(5 * TIMEOUT).expect("a lease"),
         claimed: Duration::ZERO,
         window: WINDOW,
     };

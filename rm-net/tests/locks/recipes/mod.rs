@@ -93,7 +93,7 @@ fn guides_show_the_tested_code() {
 
 #[tokio::test]
 async fn nested_work_can_write_until_a_successor_has_written() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (ann, ben) = (cluster.client("ann").await, cluster.client("ben").await);
     let (ours, theirs) = (ann.rw_lock("x"), ben.rw_lock("x"));
     let mut storage = HighWaterMark::NONE;
@@ -109,7 +109,7 @@ async fn nested_work_can_write_until_a_successor_has_written() {
 
 #[tokio::test]
 async fn group_must_write_with_the_outer_token() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (ann, ben) = (cluster.client("ann").await, cluster.client("ben").await);
     let (ours, theirs) = (ann.rw_lock("x"), ben.rw_lock("x"));
     let mut storage = HighWaterMark::NONE;
@@ -131,7 +131,7 @@ async fn group_must_write_with_the_outer_token() {
 
 #[tokio::test]
 async fn storage_rejects_the_term_of_a_replaced_leader() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (ann, ben) = (cluster.client("ann").await, cluster.client("ben").await);
     let leader = ann.rw_lock("x").write_owned().label("ann:80").await;
     let leader = leader.expect("free");
@@ -148,7 +148,7 @@ async fn storage_rejects_the_term_of_a_replaced_leader() {
 
 #[tokio::test]
 async fn only_the_owner_in_the_same_process_renews_or_unlocks() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let ours = ttl_locks(cluster.client("a").await);
     let theirs = ttl_locks(cluster.client("b").await);
     acquire(&ours, "ann", LONG).await;
@@ -180,7 +180,7 @@ async fn renewal_replaces_the_time_to_live() {
 
 #[tokio::test]
 async fn expired_owner_is_fenced_out_by_another_client() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let ours = ttl_locks(cluster.client("a").await);
     let theirs = ttl_locks(cluster.client("b").await);
 
@@ -193,7 +193,7 @@ async fn expired_owner_is_fenced_out_by_another_client() {
 
 #[tokio::test]
 async fn owner_of_a_lost_lock_cannot_renew_write_or_unlock() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let ours = ttl_locks(cluster.client("a").await);
     let theirs = ttl_locks(cluster.client("b").await);
 

@@ -97,24 +97,6 @@ async fn a_restart_while_a_client_holds_a_lock_keeps_the_lock_and_the_counters()
 }
 
 #[tokio::test]
-async fn a_counter_whose_writer_is_lost_during_a_restart_is_in_doubt() {
-    let site = Site::new(SHORT);
-    let server = site.builder().listen("127.0.0.1:0").start().await;
-    let server = server.expect("started");
-    let endpoint = server
-        .local_addr()
-        .expect("the server is listening")
-        .to_string();
-    let proxy = Proxy::to(&endpoint).await;
-    let client = connect_with(&proxy.endpoint, "a", long_cache).await;
-    client.counter("orders").add(1).await.expect("granted");
-    proxy.set(Cable::Held);
-    server.stop().await;
-    assert_doubtful(&site.add_in_one_run("orders").await);
-    assert_eq!(site.add_in_one_run("new").await.ok(), Some(1));
-}
-
-#[tokio::test]
 async fn a_directory_that_is_restored_in_place_does_not_repeat_numbers() {
     let site = Site::new(LONG);
     let backup = site.dir.path().join("backup");
@@ -199,7 +181,7 @@ async fn a_start_that_fails_leaves_the_saved_counters_to_the_next() {
 
 #[tokio::test]
 async fn a_reader_borrows_nothing() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let writer = cluster.client_with("w", long_cache).await;
     let reader = cluster.client_with("r", long_cache).await;
     writer.counter("orders").add(5).await.expect("granted");
@@ -211,7 +193,7 @@ async fn a_reader_borrows_nothing() {
 
 #[tokio::test]
 async fn after_a_flush_the_loss_of_the_writer_causes_no_doubt() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let writer = connect_with(&proxy.endpoint, "w", long_cache).await;
     let counter = writer.counter("orders");
@@ -224,7 +206,7 @@ async fn after_a_flush_the_loss_of_the_writer_causes_no_doubt() {
 
 #[tokio::test]
 async fn deleting_a_counter_frees_the_servers_memory() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client_with("a", long_cache).await;
     let counter = client.counter("orders");
     counter.add(5).await.expect("granted");
@@ -236,7 +218,7 @@ async fn deleting_a_counter_frees_the_servers_memory() {
 
 #[tokio::test]
 async fn a_call_ends_at_its_timeout_when_the_server_does_not_answer() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = connect(&proxy.endpoint, "a").await;
     proxy.set(Cable::Held);
@@ -246,5 +228,27 @@ async fn a_call_ends_at_its_timeout_when_the_server_does_not_answer() {
         let Err(CounterError::Acquire(AcquireError::Unavailable)) = outcome else {
             panic!("{outcome:?}");
         };
+    }
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_counter_whose_writer_is_lost_during_a_restart_is_in_doubt() {
+        let site = Site::new(SHORT);
+        let server = site.builder().listen("127.0.0.1:0").start().await;
+        let server = server.expect("started");
+        let endpoint = server
+            .local_addr()
+            .expect("the server is listening")
+            .to_string();
+        let proxy = Proxy::to(&endpoint).await;
+        let client = connect_with(&proxy.endpoint, "a", long_cache).await;
+        client.counter("orders").add(1).await.expect("granted");
+        proxy.set(Cable::Held);
+        server.stop().await;
+        assert_doubtful(&site.add_in_one_run("orders").await);
+        assert_eq!(site.add_in_one_run("new").await.ok(), Some(1));
     }
 }

@@ -10,14 +10,12 @@ use rm_net::{Client, Node};
 use rm_rwlock::{LostReason, WriteError};
 use rm_test_support::net::process::Process;
 use rm_test_support::net::{
-    Cluster, assert_no_panics, connect, connect_with, long_cache, until, within,
+    Cluster, assert_no_panics, connect, connect_with, long_cache, short_lease, until, within,
 };
 use rm_test_support::proxy::{Cable, Proxy};
 
 /// A duration that outlasts every test. No test may depend on its expiry.
-const LONG: Duration = Duration::from_secs(60);
-/// A lease for tests that wait for it to expire.
-const SHORT: Duration = Duration::from_secs(2);
+const LONG: Duration = Duration::from_secs(600);
 
 async fn write(client: &Client, bytes: &[u8]) {
     let lock = client.rw_lock("x");
@@ -44,7 +42,7 @@ fn doubtful(bytes: &[u8]) -> Option<(Vec<u8>, bool)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn value_written_by_one_client_is_read_by_others_and_the_server() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     assert_eq!(read(&b).await, None);
     for turn in 0..10_u8 {
@@ -61,7 +59,7 @@ async fn value_written_by_one_client_is_read_by_others_and_the_server() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeated_reads_are_served_from_the_cache() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     write(&a, b"v").await;
     assert_eq!(read(&b).await, sure(b"v"));
@@ -74,7 +72,7 @@ async fn repeated_reads_are_served_from_the_cache() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn value_outlives_a_closed_writer() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     write(&a, b"v").await;
     a.close().await;
@@ -83,7 +81,7 @@ async fn value_outlives_a_closed_writer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn value_outlives_a_dropped_writer() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let a = cluster.client_with("a", long_cache).await;
     let b = cluster.client("b").await;
     write(&a, b"v").await;
@@ -96,7 +94,7 @@ async fn value_outlives_a_dropped_writer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn value_survives_a_brief_disconnect_before_it_is_returned() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let a = connect_with(&proxy.endpoint, "a", long_cache).await;
     let b = cluster.client("b").await;
@@ -111,10 +109,13 @@ async fn value_survives_a_brief_disconnect_before_it_is_returned() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_expiry_makes_value_stale_only_if_it_was_not_returned() {
     for (is_returned, expected) in [(false, doubtful(b"")), (true, sure(b"v"))] {
-        let cluster = Cluster::new(SHORT).await;
+        let cluster = Cluster::start().await;
         let proxy = Proxy::to(&cluster.endpoint).await;
-        let a = connect_with(&proxy.endpoint, "a", long_cache).await;
         let b = cluster.client("b").await;
+        let a = connect_with(&proxy.endpoint, "a", |builder| {
+            short_lease(long_cache(builder))
+        })
+        .await;
         write(&a, b"v").await;
         if is_returned {
             let lock = a.rw_lock("x");
@@ -132,7 +133,7 @@ async fn lease_expiry_makes_value_stale_only_if_it_was_not_returned() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn closing_a_writer_that_holds_the_lock_makes_value_possibly_stale() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     write(&b, b"v").await;
     let guard = a.rw_lock("x").write_owned().await.expect("granted");
@@ -150,10 +151,10 @@ async fn closing_a_writer_that_holds_the_lock_makes_value_possibly_stale() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expired_writer_makes_value_possibly_stale() {
-    let cluster = Cluster::new(SHORT).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let a = connect(&proxy.endpoint, "a").await;
     let b = cluster.client("b").await;
+    let a = connect_with(&proxy.endpoint, "a", short_lease).await;
     write(&b, b"v").await;
     let guard = a.rw_lock("x").write_owned().await.expect("granted");
     proxy.set(Cable::Held);
@@ -164,7 +165,7 @@ async fn expired_writer_makes_value_possibly_stale() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_writer_makes_value_possibly_stale() {
-    let cluster = Cluster::new(SHORT).await;
+    let cluster = Cluster::start().await;
     let b = cluster.client("b").await;
     write(&b, b"v").await;
     let mut holder = Process::holder(&cluster.endpoint);
@@ -210,7 +211,7 @@ async fn restart_keeps_saved_value_and_otherwise_marks_it_possibly_stale() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn value_of_maximum_size_is_transferred() {
     let most = rm_core::value::VALUE_BYTES_MAX;
-    let cluster = Cluster::with(LONG, |builder| builder.value_bytes_max(most)).await;
+    let cluster = Cluster::with(|builder| builder.value_bytes_max(most)).await;
     let a = Client::builder()
         .endpoint(&cluster.endpoint)
         .value_bytes_max(most);

@@ -162,26 +162,6 @@ async fn one_lost_write_does_not_end_the_session() {
 }
 
 #[tokio::test]
-async fn membership_stays_valid_if_one_endpoint_is_healthy_but_answers_no_write() {
-    let Some(etcd) = Etcd::start() else { return };
-    let (disk, endpoint) = SlowDisk::before(&etcd).await;
-    let endpoints = format!("{endpoint},{}", etcd.endpoint());
-    let mut a = Node::start_with(config(&endpoints), "a", LeaseTerms::default().length());
-    a.until_members("a").await;
-
-    *disk.delay.lock().expect("not poisoned") = Duration::from_secs(600);
-    let later = Some(now().after(LeaseTerms::default().member_length()));
-    let mut good_until = a.state().good_until;
-    while good_until <= later {
-        let renewed = a
-            .until("a renewal", |state| state.good_until > good_until)
-            .await;
-        assert!(Some(now()) < good_until, "the membership was suspended");
-        good_until = renewed.good_until;
-    }
-}
-
-#[tokio::test]
 async fn endpoint_that_is_not_serving_is_abandoned() {
     let Some(etcd) = Etcd::start() else { return };
     let (disk, endpoint) = SlowDisk::before(&etcd).await;
@@ -222,4 +202,28 @@ async fn endpoint_without_a_leader_is_abandoned_before_a_request_times_out() {
     let config = config(&etcd.endpoint());
     let error = config.stored_view().await.expect_err("there is no quorum");
     assert!(error.to_string().contains("no leader"), "{error}");
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn membership_stays_valid_if_one_endpoint_is_healthy_but_answers_no_write() {
+        let Some(etcd) = Etcd::start() else { return };
+        let (disk, endpoint) = SlowDisk::before(&etcd).await;
+        let endpoints = format!("{endpoint},{}", etcd.endpoint());
+        let mut a = Node::start_with(config(&endpoints), "a", LeaseTerms::default().length());
+        a.until_members("a").await;
+
+        *disk.delay.lock().expect("not poisoned") = Duration::from_secs(600);
+        let later = Some(now().after(LeaseTerms::default().member_length()));
+        let mut good_until = a.state().good_until;
+        while good_until <= later {
+            let renewed = a
+                .until("a renewal", |state| state.good_until > good_until)
+                .await;
+            assert!(Some(now()) < good_until, "the membership was suspended");
+            good_until = renewed.good_until;
+        }
+    }
 }

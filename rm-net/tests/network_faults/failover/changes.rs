@@ -237,7 +237,7 @@ async fn release_does_not_count_a_loan_that_was_handed_over_as_returned() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drain_fails_if_the_member_is_evicted_before_its_handover() {
-    let Some(mut trio) = Trio::empty(LEASE * 2) else {
+    let Some(mut trio) = Trio::empty(LEASE) else {
         return;
     };
     let proxy = Proxy::to(&trio.etcd.endpoint()).await;

@@ -125,58 +125,9 @@ async fn dlm_k8_an_upgrade_that_waits_when_the_root_dies_is_granted_by_the_next_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dlm_k9_a_release_while_there_is_no_root_arrives_once_at_the_next_one() {
-    let Some(mut trio) = Trio::start(LEASE).await else {
-        return;
-    };
-    let (holder, other) = (trio.client("h", "a").await, trio.client("o", "b").await);
-    let lock = trio.lock_of("c");
-    let guard = write(&holder, &lock).await;
-    let token = guard.fence();
-    trio.kill("c").await;
-    let killed = now();
-    drop(guard);
-    let (theirs, at) = granted(next(&other, &lock)).await;
-    assert!(theirs.fence() > token);
-    // The holder claimed the lock, and the new root recalled it immediately. The request waited
-    // only for the dead member to leave the view, not for a lease to expire.
-    assert!(at < killed.after(LEASE), "the request waited for a lease");
-    drop(theirs);
-    let again = write(&holder, &lock).await;
-    assert!(
-        again.is_valid(),
-        "the credit should be complete and not duplicated"
-    );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dlm_k10_locks_of_other_roots_are_unaffected_by_a_crash() {
-    let Some(mut trio) = Trio::start(LEASE).await else {
-        return;
-    };
-    let (one, other) = (trio.client("h", "a").await, trio.client("o", "b").await);
-    let lock = trio.lock_of("a");
-    drop(write(&one, &lock).await);
-    trio.kill("c").await;
-    let epoch = trio.epoch();
-    let mut turns = 0;
-    let take_turns = async {
-        while trio.epoch() == epoch {
-            let began = now();
-            drop(write(&one, &lock).await);
-            drop(write(&other, &lock).await);
-            assert!(now() < began.after(LEASE / 5), "the request was delayed");
-            turns += 1;
-        }
-    };
-    within("the dead member is evicted", take_turns).await;
-    assert!(turns > 0);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dlm_k11_member_that_restarts_before_eviction_is_a_new_incarnation() {
     // The membership lease is longer than this test's timeout.
-    let Some(mut trio) = Trio::start(super::LONG * 2).await else {
+    let Some(mut trio) = Trio::start(super::LONG).await else {
         return;
     };
     let holder = trio.client("h", "a").await;
@@ -273,4 +224,57 @@ async fn dlm_k1_tokens_increase_after_all_members_crash_together() {
         LostReason::LeaseExpired
     );
     assert!(theirs.fence() > token && at <= now());
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn dlm_k9_a_release_while_there_is_no_root_arrives_once_at_the_next_one() {
+        let Some(mut trio) = Trio::start(LEASE).await else {
+            return;
+        };
+        let (holder, other) = (trio.client("h", "a").await, trio.client("o", "b").await);
+        let lock = trio.lock_of("c");
+        let guard = write(&holder, &lock).await;
+        let token = guard.fence();
+        trio.kill("c").await;
+        let killed = now();
+        drop(guard);
+        let (theirs, at) = granted(next(&other, &lock)).await;
+        assert!(theirs.fence() > token);
+        // The holder claimed the lock, and the new root recalled it immediately. The request waited
+        // only for the dead member to leave the view, not for a lease to expire.
+        assert!(at < killed.after(LEASE), "the request waited for a lease");
+        drop(theirs);
+        let again = write(&holder, &lock).await;
+        assert!(
+            again.is_valid(),
+            "the credit should be complete and not duplicated"
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn dlm_k10_locks_of_other_roots_are_unaffected_by_a_crash() {
+        let Some(mut trio) = Trio::start(LEASE).await else {
+            return;
+        };
+        let (one, other) = (trio.client("h", "a").await, trio.client("o", "b").await);
+        let lock = trio.lock_of("a");
+        drop(write(&one, &lock).await);
+        trio.kill("c").await;
+        let epoch = trio.epoch();
+        let mut turns = 0;
+        let take_turns = async {
+            while trio.epoch() == epoch {
+                let began = now();
+                drop(write(&one, &lock).await);
+                drop(write(&other, &lock).await);
+                assert!(now() < began.after(LEASE / 15), "the request was delayed");
+                turns += 1;
+            }
+        };
+        within("the dead member is evicted", take_turns).await;
+        assert!(turns > 0);
+    }
 }

@@ -74,36 +74,6 @@ impl OldHold {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_restarts_twice_on_an_empty_etcd_waits_out_the_old_lease() {
-    let Some(mut etcd) = Etcd::start() else {
-        return;
-    };
-    let dir = tempfile::tempdir().expect("a directory");
-    let old = OldHold::take(&mut etcd, dir.path()).await;
-    let member = start(&etcd, "a", dir.path(), SHORTER).await;
-    until("the member has a view", || {
-        member.node.domain().view().is_some()
-    })
-    .await;
-    member.kill().await;
-    let member = start(&etcd, "a", dir.path(), SHORTER).await;
-    old.assert_waited_out_by(&member).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_member_makes_a_cluster_that_a_new_member_founded_wait_out_the_old_lease() {
-    let Some(mut etcd) = Etcd::start() else {
-        return;
-    };
-    let dir = tempfile::tempdir().expect("a directory");
-    let old = OldHold::take(&mut etcd, &dir.path().join("a")).await;
-    let founder = start(&etcd, "n", &dir.path().join("n"), SHORTER).await;
-    until_member(&founder).await;
-    let member = start(&etcd, "a", &dir.path().join("a"), SHORTER).await;
-    old.assert_waited_out_by(&member).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_on_a_copy_of_a_data_directory_does_not_evict_the_original() {
     let Some(etcd) = Etcd::start() else {
         return;
@@ -183,4 +153,38 @@ async fn a_new_member_grants_nothing_until_its_directory_records_the_cluster() {
     assert!(early.is_err(), "granted without a record");
     fs::remove_dir(blocker).expect("removed");
     assert!(within("the lock is granted", lock.write()).await.is_ok());
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_member_that_restarts_twice_on_an_empty_etcd_waits_out_the_old_lease() {
+        let Some(mut etcd) = Etcd::start() else {
+            return;
+        };
+        let dir = tempfile::tempdir().expect("a directory");
+        let old = OldHold::take(&mut etcd, dir.path()).await;
+        let member = start(&etcd, "a", dir.path(), SHORTER).await;
+        until("the member has a view", || {
+            member.node.domain().view().is_some()
+        })
+        .await;
+        member.kill().await;
+        let member = start(&etcd, "a", dir.path(), SHORTER).await;
+        old.assert_waited_out_by(&member).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_old_member_makes_a_cluster_that_a_new_member_founded_wait_out_the_old_lease() {
+        let Some(mut etcd) = Etcd::start() else {
+            return;
+        };
+        let dir = tempfile::tempdir().expect("a directory");
+        let old = OldHold::take(&mut etcd, &dir.path().join("a")).await;
+        let founder = start(&etcd, "n", &dir.path().join("n"), SHORTER).await;
+        until_member(&founder).await;
+        let member = start(&etcd, "a", &dir.path().join("a"), SHORTER).await;
+        old.assert_waited_out_by(&member).await;
+    }
 }

@@ -1,17 +1,16 @@
 //! Tests of deadlocks in a cluster, between locks whose roots are two different members.
 
 use std::future::IntoFuture as _;
-use std::time::Duration;
 
 use rm_rwlock::AcquireError;
 use rm_test_support::net::within;
 
-use super::LONG;
 use super::trio::Trio;
+use super::{LEASE, LONG};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deadlock_across_two_members_is_detected_even_after_one_dies() {
-    let Some(mut trio) = Trio::start(Duration::from_secs(5)).await else {
+    let Some(mut trio) = Trio::start(LEASE).await else {
         return;
     };
     let (x, y) = (trio.lock_of("a"), trio.lock_of("b"));

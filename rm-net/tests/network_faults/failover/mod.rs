@@ -6,8 +6,8 @@
 //! `tests/conformance.md` lists the scenarios and their sources. If etcd is missing, these
 //! tests print a notice and pass, unless `CI` is set. The tests in `standalone` do not need etcd.
 //!
-//! Tests that wait for a lease to expire use a short lease. Tests that must not wait for one use a
-//! lease that exceeds their timeout.
+//! Tests that wait for a lease to expire use the default lease. Tests that must not wait for one
+//! use a lease that exceeds their timeout.
 
 mod caches;
 mod changes;
@@ -35,11 +35,10 @@ use tokio::task::JoinHandle;
 
 use self::trio::Trio;
 
-/// A short lease that is still long enough for a busy machine. The membership lease is 4/15 of this
-/// duration.
-const LEASE: Duration = Duration::from_secs(5);
+/// The default lease. The membership lease is 4/15 of this duration.
+const LEASE: Duration = Duration::from_secs(15);
 /// A lease that exceeds every timeout, so a request that succeeds did not wait for its expiry.
-const LONG: Duration = Duration::from_secs(75);
+const LONG: Duration = Duration::from_secs(600);
 
 /// A task that returns the guard and the time of the grant.
 type PendingWrite = JoinHandle<(OwnedWriteGuard, Time)>;

@@ -15,7 +15,7 @@ use super::{LEASE, granted, next, write};
 async fn outage_shorter_than_the_membership_lease_has_no_effect() {
     // The outage must be shorter than the membership lease, which is about a quarter of the lease
     // configured here.
-    let Some(mut trio) = Trio::start(LEASE * 6).await else {
+    let Some(mut trio) = Trio::start(LEASE * 2).await else {
         return;
     };
     let (one, other) = (trio.client("h", "a").await, trio.client("o", "b").await);
@@ -43,7 +43,7 @@ async fn outage_shorter_than_the_membership_lease_has_no_effect() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dlm_k12_outage_longer_than_membership_lease_suspends_all_and_loses_nothing() {
-    let Some(mut trio) = Trio::start(LEASE * 2).await else {
+    let Some(mut trio) = Trio::start(LEASE).await else {
         return;
     };
     let (one, other) = (trio.client("h", "a").await, trio.client("o", "b").await);
@@ -70,7 +70,7 @@ async fn dlm_k12_outage_longer_than_membership_lease_suspends_all_and_loses_noth
     assert!(guard.is_valid());
     // The guard's lease is extended as soon as the server acknowledges renewals again.
     until("the guard's lease is renewed", || {
-        guard.valid_for().is_some_and(|left| left > LEASE)
+        guard.valid_for().is_some_and(|left| left > LEASE / 2)
     })
     .await;
 }

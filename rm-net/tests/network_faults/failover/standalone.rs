@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rm_core::id::ResourceKey;
 use rm_core::inspect::{Answer, Entry, EntryKind, Query};
-use rm_net::{Client, Node};
+use rm_net::{Client, ClientBuilder, Node};
 use rm_rwlock::{AcquireError, LostReason};
 use rm_test_support::net::{
     Cluster, POLL_INTERVAL, RW, connect, connect_with, long_cache, now, until, within,
@@ -18,6 +18,11 @@ use super::incarnation::NodeIncarnation;
 use super::{LEASE, LONG, granted, next, write};
 
 const ANY: &str = "127.0.0.1:0";
+
+/// Asks for a lease that soon expires, but outlasts a query to an unresponsive holder.
+fn victim_lease(builder: ClientBuilder) -> ClientBuilder {
+    builder.lease(Duration::from_secs(5))
+}
 
 /// Starts a server at `address`. If the port is 0, the system picks one.
 async fn serve(dir: &Path, address: &str, lease: Duration) -> NodeIncarnation {
@@ -157,7 +162,7 @@ async fn restart_behind_a_proxy(dir: &Path) -> (Proxy, Client, NodeIncarnation) 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeated_restarts_lose_nothing_and_tokens_increase() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut server = serve(dir.path(), ANY, LEASE).await;
+    let mut server = serve(dir.path(), ANY, LONG).await;
     let address = server.endpoint();
     let (holder, other) = (connect(&address, "h").await, connect(&address, "o").await);
     let kept = write(&holder, "kept").await;
@@ -168,7 +173,7 @@ async fn repeated_restarts_lose_nothing_and_tokens_increase() {
         assert!(token > last, "{token} after {last}");
         last = token;
         server.kill().await;
-        server = serve(dir.path(), &address, LEASE).await;
+        server = serve(dir.path(), &address, LONG).await;
     }
     drop(write(&other, "x").await);
     assert!(kept.is_valid());
@@ -216,10 +221,10 @@ async fn client_reclaims_more_than_one_send_window_after_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dlm_m1_waiter_gets_lock_of_unresponsive_holder_after_the_lease() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let holder = connect(&proxy.endpoint, "h").await;
     let other = cluster.client("o").await;
+    let holder = connect_with(&proxy.endpoint, "h", victim_lease).await;
     let guard = write(&holder, "x").await;
     let waiting = next(&other, "x");
     proxy.set(Cable::Held);
@@ -233,10 +238,10 @@ async fn dlm_m1_waiter_gets_lock_of_unresponsive_holder_after_the_lease() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn k22_undeliverable_recall_names_the_holder_and_ends_with_its_lease() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let holder = connect(&proxy.endpoint, "holder").await;
     let other = cluster.client("o").await;
+    let holder = connect_with(&proxy.endpoint, "holder", victim_lease).await;
     let guard = write(&holder, "x").await;
     // Block messages from the server to the holder, but not in the other direction.
     proxy.set(Cable::Deaf);
@@ -255,11 +260,11 @@ async fn k22_undeliverable_recall_names_the_holder_and_ends_with_its_lease() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcd_e20_waiter_is_not_granted_through_an_expired_session() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let holder = cluster.client("h").await;
-    let victim = connect(&proxy.endpoint, "v").await;
     let newcomer = cluster.client("n").await;
+    let victim = connect_with(&proxy.endpoint, "v", victim_lease).await;
     let guard = write(&holder, "x").await;
     let lost = next(&victim, "x");
     cluster
@@ -289,7 +294,7 @@ async fn etcd_e20_waiter_is_not_granted_through_an_expired_session() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcd_e6_waiter_behind_a_closed_client_still_waits_for_the_owner() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let owner = cluster.client("owner").await;
     let victim = cluster.client("victim").await;
     let newcomer = cluster.client("newcomer").await;
@@ -323,10 +328,10 @@ async fn etcd_e6_waiter_behind_a_closed_client_still_waits_for_the_owner() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn curator_k30_reacquiring_after_session_loss_sends_a_new_request() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let holder = connect(&proxy.endpoint, "h").await;
     let other = cluster.client("o").await;
+    let holder = connect_with(&proxy.endpoint, "h", victim_lease).await;
     let guard = write(&holder, "x").await;
     let lock = holder.rw_lock("x");
     proxy.set(Cable::Held);
@@ -345,10 +350,10 @@ async fn curator_k30_reacquiring_after_session_loss_sends_a_new_request() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcd_e21_late_release_of_a_lost_lock_does_not_affect_a_later_hold() {
-    let cluster = Cluster::new(LEASE).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let holder = connect(&proxy.endpoint, "h").await;
     let other = cluster.client("o").await;
+    let holder = connect_with(&proxy.endpoint, "h", victim_lease).await;
     let lost = write(&holder, "x").await;
     proxy.set(Cable::Held);
     within("the guard is lost", lost.lost()).await;
@@ -365,7 +370,7 @@ async fn etcd_e21_late_release_of_a_lost_lock_does_not_affect_a_later_hold() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grant_lost_with_the_connection_is_resent_on_the_next() {
-    let cluster = Cluster::new(LONG).await;
+    let cluster = Cluster::start().await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let one = connect(&proxy.endpoint, "h").await;
     let other = cluster.client("o").await;

@@ -14,7 +14,10 @@ use rm_core::session::lease::LEASE_MIN;
 use rm_core::session::packet::{Body, RefuseCode};
 use rm_net::{ConnectError, InspectError, Node, Operator};
 use rm_rwlock::AcquireError;
-use rm_test_support::net::{Cluster, LEASE, all, connect, credit, hello, item, long_cache, within};
+use rm_test_support::net::{
+    Cluster, LONG_LEASE, TIMEOUT, all, connect, credit, hello, item, long_cache, short_lease,
+    within,
+};
 
 /// Returns rules that let everyone read `public/` and write `common/`, and allow nothing else.
 fn public_and_common() -> Rules {
@@ -28,7 +31,7 @@ fn only(what: impl IntoIterator<Item = Action>) -> Rules {
 }
 
 async fn cluster(rules: Rules) -> Cluster {
-    Cluster::with(LEASE, |builder| builder.rules(rules)).await
+    Cluster::with(|builder| builder.rules(rules)).await
 }
 
 fn forbidden(error: &AcquireError) -> String {
@@ -127,38 +130,9 @@ async fn new_rules_revoke_forbidden_loans_and_deny_forbidden_waiters() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn client_that_ignores_a_revocation_and_keeps_renewing_loses_its_session() {
-    let cluster = Cluster::with(LEASE_MIN, |builder| builder.rules(Rules::open())).await;
-    let mut raw = cluster.session(b"stubborn").await;
-    raw.say(Body::Renew { sent: 1, heard: 0 }).await;
-    raw.items(
-        1,
-        vec![item(b"public/kept", rm_test_support::net::want(1, all()))],
-    )
-    .await;
-    let granted = |message: &Message<_>| matches!(message, Message::Grant(_)).then_some(());
-    raw.hear_item("a grant", granted).await;
-    cluster.server.set_rules(public_and_common());
-    let revoked = |message: &Message<_>| matches!(message, Message::Revoke { .. }).then_some(());
-    raw.hear_item("a revocation", revoked).await;
-    let renew = async {
-        for sent in 2.. {
-            raw.say(Body::Renew { sent, heard: 2 }).await;
-            tokio::time::sleep(LEASE_MIN / 5).await;
-        }
-    };
-    let taken_back = cluster.until("the loan is reclaimed", |node| node.totals().loans == 0);
-    tokio::select! {
-        () = renew => {}
-        () = taken_back => {}
-    }
-    assert_eq!(cluster.server.totals().loans, 0);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn session_ends_when_its_identity_loses_all_rights() {
     let cluster = cluster(Rules::open()).await;
-    let client = cluster.client("gone").await;
+    let client = cluster.client_with("gone", short_lease).await;
     let lock = client.rw_lock("x");
     let guard = lock.write().await.expect("allowed");
     let rules = Rules::new(vec![Rule::new(["ci"], [Action::Write]).unwrap()], vec![]);
@@ -227,10 +201,10 @@ async fn commands_require_the_operate_right() {
     };
     let drain = command::Action::Drain {
         node: "server".into(),
-        within: LEASE,
+        within: LONG_LEASE,
     };
     for action in [release, drain] {
-        let mut operator = Operator::connect(&cluster.endpoint, LEASE).await.unwrap();
+        let mut operator = Operator::connect(&cluster.endpoint, TIMEOUT).await.unwrap();
         let command = Command {
             action,
             reason: "mine".into(),
@@ -292,7 +266,7 @@ async fn roots_denial_of_a_relay_is_passed_to_its_client() {
         .name("rack")
         .listen("127.0.0.1:0")
         .creditor(&cluster.endpoint)
-        .lease(LEASE)
+        .lease(LONG_LEASE)
         .start()
         .await
         .expect("started");
@@ -309,4 +283,38 @@ async fn roots_denial_of_a_relay_is_passed_to_its_client() {
     forbidden(&client.rw_lock("common/a").write().await.unwrap_err());
     client.close().await;
     relay.stop().await;
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn client_that_ignores_a_revocation_and_keeps_renewing_loses_its_session() {
+        let cluster = Cluster::with(|builder| builder.lease(LEASE_MIN).rules(Rules::open())).await;
+        let mut raw = cluster.session(b"stubborn").await;
+        raw.say(Body::Renew { sent: 1, heard: 0 }).await;
+        raw.items(
+            1,
+            vec![item(b"public/kept", rm_test_support::net::want(1, all()))],
+        )
+        .await;
+        let granted = |message: &Message<_>| matches!(message, Message::Grant(_)).then_some(());
+        raw.hear_item("a grant", granted).await;
+        cluster.server.set_rules(public_and_common());
+        let revoked =
+            |message: &Message<_>| matches!(message, Message::Revoke { .. }).then_some(());
+        raw.hear_item("a revocation", revoked).await;
+        let renew = async {
+            for sent in 2.. {
+                raw.say(Body::Renew { sent, heard: 2 }).await;
+                tokio::time::sleep(LEASE_MIN / 5).await;
+            }
+        };
+        let taken_back = cluster.until("the loan is reclaimed", |node| node.totals().loans == 0);
+        tokio::select! {
+            () = renew => {}
+            () = taken_back => {}
+        }
+        assert_eq!(cluster.server.totals().loans, 0);
+    }
 }

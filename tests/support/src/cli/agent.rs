@@ -4,7 +4,7 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-use super::{Daemon, RMD, rmctl};
+use super::{Daemon, LONG_LEASE, RMD, rmctl};
 use crate::process::{ChildGuard, Listening, finish, program};
 
 /// An `rmd --agent` process with its own runtime directory. Killed on drop.
@@ -19,31 +19,26 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Starts an agent that borrows from `server`.
-    pub fn of(server: &Daemon, lease: &str) -> Self {
-        Self::with(server, lease, &[])
+    /// Starts an agent that borrows from `server`, and grants [`LONG_LEASE`].
+    pub fn of(server: &Daemon) -> Self {
+        Self::with(server, &[])
     }
 
     /// Starts an agent with additional flags.
-    pub fn with(server: &Daemon, lease: &str, flags: &[&str]) -> Self {
-        Self::wrapped(&[], server, lease, flags)
+    pub fn with(server: &Daemon, flags: &[&str]) -> Self {
+        Self::wrapped(&[], server, flags)
     }
 
     /// Starts an agent through `wrapper`, a command that executes its arguments.
-    pub fn wrapped(wrapper: &[&str], server: &Daemon, lease: &str, flags: &[&str]) -> Self {
+    pub fn wrapped(wrapper: &[&str], server: &Daemon, flags: &[&str]) -> Self {
         let runtime_dir = tempfile::tempdir().expect("a directory");
-        Self::start(wrapper, runtime_dir, server, lease, flags)
+        Self::start(wrapper, runtime_dir, server, flags)
     }
 
-    fn start(
-        wrapper: &[&str],
-        runtime_dir: TempDir,
-        server: &Daemon,
-        lease: &str,
-        flags: &[&str],
-    ) -> Self {
+    fn start(wrapper: &[&str], runtime_dir: TempDir, server: &Daemon, flags: &[&str]) -> Self {
         let mut command = wrapped_agent(wrapper, &runtime_dir);
-        command.args(["--creditor", &server.address, "--lease", lease]);
+        command.args(["--creditor", &server.address]);
+        command.env("RM_LEASE", LONG_LEASE);
         command.args(flags);
         let Listening {
             child,
@@ -60,10 +55,10 @@ impl Agent {
     }
 
     /// Replaces the agent with a new process in the same runtime directory.
-    pub fn start_again(&mut self, server: &Daemon, lease: &str, flags: &[&str]) {
+    pub fn start_again(&mut self, server: &Daemon, flags: &[&str]) {
         let new = tempfile::tempdir().expect("a directory");
         let old = std::mem::replace(&mut self.runtime_dir, new);
-        *self = Self::start(&[], old, server, lease, flags);
+        *self = Self::start(&[], old, server, flags);
     }
 
     /// Kills the agent, and waits for it to exit.

@@ -25,7 +25,14 @@ pub static RMCTL: LazyLock<String> =
 /// The path of `rmd`.
 pub static RMD: LazyLock<String> = LazyLock::new(|| built::program("rmd").display().to_string());
 
+/// The lease of a standalone server and of an agent, unless a flag sets another. Even its first
+/// renewal is due after [`TIMEOUT`](crate::process::TIMEOUT).
+pub const LONG_LEASE: &str = "10m";
+
 /// An `rmd` process on a free port, with a temporary directory. Killed on drop.
+///
+/// A member of a cluster has the default lease of `rmd`, because its eviction takes real time.
+/// Any other daemon has [`LONG_LEASE`].
 #[derive(Debug)]
 pub struct Daemon {
     /// The process.
@@ -38,12 +45,12 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// Starts a daemon with a lease of 15 seconds.
+    /// Starts a standalone server.
     pub fn start() -> Self {
-        Self::start_with_lease("15s")
+        Self::start_with(&[])
     }
 
-    /// Starts a daemon with the given lease.
+    /// Starts a server with another lease. A test with a short one belongs in a `timed` module.
     pub fn start_with_lease(lease: &str) -> Self {
         Self::start_with(&["--lease", lease])
     }
@@ -67,6 +74,9 @@ impl Daemon {
 
     fn start_by(dir: TempDir, flags: &[&str], change: impl FnOnce(&mut Command)) -> Self {
         let mut command = rmd(&dir.path().join("data"));
+        if !flags.iter().any(|flag| flag.starts_with("--coordinator")) {
+            command.env("RM_LEASE", LONG_LEASE);
+        }
         command.args(flags);
         change(&mut command);
         let Listening {
@@ -84,8 +94,8 @@ impl Daemon {
     }
 
     /// Kills the daemon, and restarts it with the same directory on another port.
-    pub fn kill_and_start_again(&mut self, lease: &str) {
-        self.kill_and_start_again_with(&["--lease", lease]);
+    pub fn kill_and_start_again(&mut self) {
+        self.kill_and_start_again_with(&[]);
     }
 
     /// Restarts the daemon in the same way, with the given flags.

@@ -22,10 +22,11 @@ pub const RESOURCES_MAX: usize = 100;
 pub const WINDOW_ITEMS: usize = 8_192;
 
 /// Runs `f` against a server, and asserts that [`Bystanders`] keep making progress and that the
-/// server retains no state afterward.
+/// server retains no state afterward. The server has the short [`LEASE`].
 pub async fn undisturbed(f: impl AsyncFnOnce(&Cluster)) {
-    let cluster = Cluster::with(LEASE, |builder| {
+    let cluster = Cluster::with(|builder| {
         builder
+            .lease(LEASE)
             .hello_timeout(HELLO_TIMEOUT)
             .resources_max(RESOURCES_MAX)
             .window_items(WINDOW_ITEMS)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rm_net::{Client, ClientBuilder};
 use tokio::runtime::Handle;
 
-use super::within;
+use super::{SHORT_LEASE, within};
 
 /// Creates a client of `endpoint` with [`Client::from_env`], and waits for its session.
 pub async fn connect(endpoint: &str, name: &str) -> Client {
@@ -50,4 +50,10 @@ pub const fn background_reads(builder: ClientBuilder) -> ClientBuilder {
 /// Use this if a test needs the credit later, or checks that another mechanism returns it.
 pub const fn long_cache(builder: ClientBuilder) -> ClientBuilder {
     builder.cache_for(Duration::from_secs(600))
+}
+
+/// Asks for [`SHORT_LEASE`]. Use this only for a client that must expire, and connect that client
+/// last, because a stall during the setup also expires it.
+pub const fn short_lease(builder: ClientBuilder) -> ClientBuilder {
+    builder.lease(SHORT_LEASE)
 }

@@ -6,7 +6,7 @@ use rm_core::session::packet::Body;
 use rm_net::{Client, ClientBuilder, Node, NodeBuilder};
 use tempfile::TempDir;
 
-use super::{Raw, assert_no_panics, connect, connect_with, count_panics, hello, until};
+use super::{LONG_LEASE, Raw, assert_no_panics, connect, connect_with, count_panics, hello, until};
 
 /// An in-process server on a free port, with a temporary data directory.
 #[derive(Debug)]
@@ -20,20 +20,25 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a server with the given lease.
-    pub async fn new(lease: Duration) -> Self {
-        Self::with(lease, |builder| builder).await
+    /// Starts a server with [`LONG_LEASE`].
+    pub async fn start() -> Self {
+        Self::with(|builder| builder).await
+    }
+
+    /// Starts a server with another lease. A test with a short one belongs in a `timed` module.
+    pub async fn with_lease(lease: Duration) -> Self {
+        Self::with(|builder| builder.lease(lease)).await
     }
 
     /// Starts a server after `more` has adjusted its settings.
-    pub async fn with(lease: Duration, more: impl FnOnce(NodeBuilder) -> NodeBuilder) -> Self {
+    pub async fn with(more: impl FnOnce(NodeBuilder) -> NodeBuilder) -> Self {
         count_panics();
         let dir = tempfile::tempdir().expect("a directory");
         let builder = Node::builder()
             .name("server")
             .listen("127.0.0.1:0")
             .data_dir(dir.path())
-            .lease(lease);
+            .lease(LONG_LEASE);
         let server = more(builder).start().await.expect("started");
         let endpoint = server
             .local_addr()

@@ -22,13 +22,19 @@ use rm_net::clock::BootClock;
 pub use self::bystanders::{
     Bystanders, HELLO_TIMEOUT, LEASE, RESOURCES_MAX, WINDOW_ITEMS, undisturbed,
 };
-pub use self::client::{background_reads, connect, connect_with, defaults, long_cache};
+pub use self::client::{
+    background_reads, connect, connect_with, defaults, long_cache, short_lease,
+};
 pub use self::cluster::Cluster;
 pub use self::packets::{RW, all, credit, give_back, grant, hello, item, order, want, welcome};
 pub use self::raw::Raw;
+pub use crate::process::TIMEOUT;
 
-/// The timeout for every awaited condition.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
+/// The lease of a standalone server. Even its first renewal is due after [`TIMEOUT`], so a wait
+/// that succeeds has needed neither a renewal nor an expiry.
+pub const LONG_LEASE: Duration = Duration::from_secs(600);
+/// The lease of a client that must expire.
+pub const SHORT_LEASE: Duration = Duration::from_secs(2);
 /// The interval at which conditions are polled.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(2);
 

@@ -20,7 +20,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::task::JoinSet;
 
-use super::{TIMEOUT, client, now, within};
+use super::{TIMEOUT, client, now, short_lease, within};
 
 const PART: &str = "RM_TEST_PART";
 const ENDPOINT: &str = "RM_TEST_ENDPOINT";
@@ -44,8 +44,8 @@ pub struct Process {
 
 impl Process {
     /// Starts a client that write-locks `x`, sets its value and reports `held` with the fencing
-    /// token. When the guard becomes invalid, the client reports `lost` with the time of its last
-    /// use.
+    /// token. The client has a short lease. When the guard becomes invalid, the client reports
+    /// `lost` with the time of its last use.
     pub fn holder(endpoint: &str) -> Self {
         Self::start("holder", |command| command.env(ENDPOINT, endpoint))
     }
@@ -320,7 +320,7 @@ async fn use_once() {
         "default" | "persistent" => builder,
         "discover" => builder.discover(),
         "uncached" => builder.cache_for(Duration::ZERO),
-        "short lease" => builder.lease(Duration::from_secs(2)),
+        "short lease" => short_lease(builder),
         "no proof" => builder.reclaim_on_exit(false),
         path => builder.state_file(path),
     });
@@ -350,7 +350,8 @@ async fn connected() -> Client {
 }
 
 async fn hold() {
-    let client = connected().await;
+    let builder = Client::from_env().endpoint(variable(ENDPOINT));
+    let client = client::connected(short_lease(builder)).await;
     let lock = client.rw_lock("x");
     let guard = lock.write().await.expect("granted");
     guard.set_value(b"of the holder").expect("it is held");

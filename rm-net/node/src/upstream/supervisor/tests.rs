@@ -22,8 +22,9 @@ use crate::sys::executor::{Executor, Threads};
 use crate::sys::process_identity::fresh_ticket;
 use crate::transport::Transport;
 
-const TIMEOUT: Duration = Duration::from_secs(20);
-const LEASE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(120);
+const LONG_LEASE: Duration = Duration::from_secs(600);
+const SHORT_LEASE: Duration = Duration::from_secs(1);
 
 /// The server's end of one connection.
 struct Server {
@@ -44,7 +45,7 @@ impl Server {
             stream,
             codec: PacketCodec::new(),
             input: BytesMut::new(),
-            lease: LEASE,
+            lease: LONG_LEASE,
         }
     }
 
@@ -176,8 +177,10 @@ async fn establish(
     listener: &TcpListener,
     context: &NodeContext,
     mut phase: watch::Receiver<ClientPhase>,
+    lease: Duration,
 ) -> (Server, Arc<Peer>) {
     let mut server = Server::accept(listener).await;
+    server.lease = lease;
     within(server.welcome()).await;
     within(server.renew()).await;
 
@@ -188,52 +191,16 @@ async fn establish(
     (server, context.peers.get(peer).expect("connected"))
 }
 
-#[tokio::test]
-async fn lease_observed_as_expired_is_not_revived_and_new_session_starts() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let (_domain, cluster, phase) = client(&listener);
-    let context = Arc::clone(cluster.context());
-    let running = tokio::spawn(cluster.run());
-    let (server, peer) = establish(&listener, &context, phase).await;
-    // Simulate a task that checks the lease after the deadline but before the renewal is answered.
-    assert!(!peer.lease().expect("acknowledged").is_good(Time::MAX));
-    // The session ends even though the server keeps answering renewals.
-    within(server.renew_to_the_end()).await;
-    let mut next = Server::accept(&listener).await;
-    within(next.welcome()).await;
-    within(next.renew()).await;
-    context.stopping.cancel();
-    within(running).await.expect("no panic");
-}
-
 /// Another thread can write the `Bye` before the session's effects reach the domain.
 #[tokio::test]
 async fn lease_ends_together_with_its_session() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let (_domain, cluster, phase) = client(&listener);
     tokio::spawn(Arc::clone(&cluster).run());
-    let (_server, peer) = establish(&listener, cluster.context(), phase).await;
+    let (_server, peer) = establish(&listener, cluster.context(), phase, LONG_LEASE).await;
 
     peer.bye("done", drop);
     assert_eq!(peer.lease().expect("acknowledged").deadline(), None);
-}
-
-#[tokio::test]
-async fn next_session_starts_only_when_the_borrower_allows_it() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let (_domain, cluster, phase) = client(&listener);
-    tokio::spawn(Arc::clone(&cluster).run());
-    let (mut server, peer) = establish(&listener, cluster.context(), phase).await;
-
-    // The answer to this renewal comes too late, and ends the session.
-    let renewal = within(server.hear()).await;
-    assert!(!peer.lease().expect("acknowledged").is_good(Time::MAX));
-    let allowed_at = peer.borrower.next_session_at(cluster.context().now());
-    server.answer(renewal).await;
-    drop(server);
-
-    Server::accept(&listener).await;
-    assert!(cluster.context().now() >= allowed_at);
 }
 
 /// Starts a relay whose only debtor has a lease and then stays silent. Returns the relay, its
@@ -243,7 +210,7 @@ async fn relay_with_silent_debtor(listener: &TcpListener) -> (Node, Server, Serv
     let relay = Node::builder().listen("127.0.0.1:0").creditor(creditor);
     let relay = relay.start().await.expect("started");
     let mut server = Server::accept(listener).await;
-    server.lease = 3 * LEASE;
+    server.lease = 3 * SHORT_LEASE;
     within(server.welcome()).await;
     within(server.renew()).await;
 
@@ -272,15 +239,56 @@ async fn relay_with_silent_debtor(listener: &TcpListener) -> (Node, Server, Serv
     (relay, server, debtor, sent_at + length)
 }
 
-#[tokio::test]
-async fn relay_opens_its_next_session_only_after_its_debtors_leases() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let (_relay, mut server, _debtor, valid_until) = relay_with_silent_debtor(&listener).await;
+mod timed {
+    use super::*;
 
-    let reason = "unknown session".into();
-    server.say(Body::Gone { reason }).await;
-    drop(server);
+    #[tokio::test]
+    async fn lease_observed_as_expired_is_not_revived_and_new_session_starts() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let (_domain, cluster, phase) = client(&listener);
+        let context = Arc::clone(cluster.context());
+        let running = tokio::spawn(cluster.run());
+        let (server, peer) = establish(&listener, &context, phase, SHORT_LEASE).await;
+        // Simulate a task that checks the lease after the deadline but before the renewal is
+        // answered.
+        assert!(!peer.lease().expect("acknowledged").is_good(Time::MAX));
+        // The session ends even though the server keeps answering renewals.
+        within(server.renew_to_the_end()).await;
+        let mut next = Server::accept(&listener).await;
+        within(next.welcome()).await;
+        within(next.renew()).await;
+        context.stopping.cancel();
+        within(running).await.expect("no panic");
+    }
 
-    Server::accept(&listener).await;
-    assert!(Instant::now() >= valid_until);
+    #[tokio::test]
+    async fn next_session_starts_only_when_the_borrower_allows_it() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let (_domain, cluster, phase) = client(&listener);
+        tokio::spawn(Arc::clone(&cluster).run());
+        let (mut server, peer) = establish(&listener, cluster.context(), phase, SHORT_LEASE).await;
+
+        // The answer to this renewal comes too late, and ends the session.
+        let renewal = within(server.hear()).await;
+        assert!(!peer.lease().expect("acknowledged").is_good(Time::MAX));
+        let allowed_at = peer.borrower.next_session_at(cluster.context().now());
+        server.answer(renewal).await;
+        drop(server);
+
+        Server::accept(&listener).await;
+        assert!(cluster.context().now() >= allowed_at);
+    }
+
+    #[tokio::test]
+    async fn relay_opens_its_next_session_only_after_its_debtors_leases() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let (_relay, mut server, _debtor, valid_until) = relay_with_silent_debtor(&listener).await;
+
+        let reason = "unknown session".into();
+        server.say(Body::Gone { reason }).await;
+        drop(server);
+
+        Server::accept(&listener).await;
+        assert!(Instant::now() >= valid_until);
+    }
 }

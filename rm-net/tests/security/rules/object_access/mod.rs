@@ -16,7 +16,7 @@ use rm_net::objects::raw::pb::response::Answer;
 use rm_net::objects::raw::pb::said::Body as Said;
 use rm_net::objects::raw::{self, pb};
 use rm_net::{Client, Node};
-use rm_test_support::net::{connect, hello, within};
+use rm_test_support::net::{LONG_LEASE, connect, hello, within};
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
@@ -54,7 +54,7 @@ impl ObjectServer {
         let dir = tempfile::tempdir().expect("a directory");
         let socket = format!("unix:{}", dir.path().join("socket").display());
         let node = Node::builder().name("n1").objects().rules(rules);
-        let node = node.listen("127.0.0.1:0").listen(socket);
+        let node = node.listen("127.0.0.1:0").listen(socket).lease(LONG_LEASE);
         let node = node.data_dir(dir.path().join("data")).start().await;
         let node = node.expect("started");
         Self { node, dir }
