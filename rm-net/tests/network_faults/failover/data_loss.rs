@@ -17,7 +17,7 @@ use rm_rwlock::OwnedWriteGuard;
 use rm_test_support::net::{POLL_INTERVAL, connect, now, until, within};
 
 use super::incarnation::NodeIncarnation;
-use super::{LEASE, LONG, granted, next, write};
+use super::{LEASE, granted, next, write};
 
 /// The lease that members grant after etcd has lost its data. It is shorter than [`LEASE`], but the
 /// members must still wait for the old, longer leases to expire.
@@ -79,7 +79,9 @@ async fn a_member_on_a_copy_of_a_data_directory_does_not_evict_the_original() {
         return;
     };
     let [dir, copy] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
-    let original = start(&etcd, "a", dir.path(), LONG).await;
+    // A longer lease could delay a wrong eviction beyond the end of the test.
+    let lease = 5 * LEASE;
+    let original = start(&etcd, "a", dir.path(), lease).await;
     until_member(&original).await;
     let registration = dir.path().join("member.json");
     until("the member has saved its registration", || {
@@ -90,7 +92,7 @@ async fn a_member_on_a_copy_of_a_data_directory_does_not_evict_the_original() {
         let entry = entry.expect("readable");
         fs::copy(entry.path(), copy.path().join(entry.file_name())).expect("copied");
     }
-    let second = start(&etcd, "a", copy.path(), LONG).await;
+    let second = start(&etcd, "a", copy.path(), lease).await;
     until("the member has a view", || {
         second.node.domain().view().is_some()
     })
