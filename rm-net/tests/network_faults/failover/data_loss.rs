@@ -17,7 +17,7 @@ use rm_rwlock::OwnedWriteGuard;
 use rm_test_support::net::{POLL_INTERVAL, connect, now, until, within};
 
 use super::incarnation::NodeIncarnation;
-use super::{LEASE, LONG, granted, next, write};
+use super::{LEASE, granted, next, write};
 
 /// The lease that members grant after etcd has lost its data. It is shorter than [`LEASE`], but the
 /// members must still wait for the old, longer leases to expire.
@@ -74,42 +74,14 @@ impl OldHold {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_restarts_twice_on_an_empty_etcd_waits_out_the_old_lease() {
-    let Some(mut etcd) = Etcd::start() else {
-        return;
-    };
-    let dir = tempfile::tempdir().expect("a directory");
-    let old = OldHold::take(&mut etcd, dir.path()).await;
-    let member = start(&etcd, "a", dir.path(), SHORTER).await;
-    until("the member has a view", || {
-        member.node.domain().view().is_some()
-    })
-    .await;
-    member.kill().await;
-    let member = start(&etcd, "a", dir.path(), SHORTER).await;
-    old.assert_waited_out_by(&member).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_member_makes_a_cluster_that_a_new_member_founded_wait_out_the_old_lease() {
-    let Some(mut etcd) = Etcd::start() else {
-        return;
-    };
-    let dir = tempfile::tempdir().expect("a directory");
-    let old = OldHold::take(&mut etcd, &dir.path().join("a")).await;
-    let founder = start(&etcd, "n", &dir.path().join("n"), SHORTER).await;
-    until_member(&founder).await;
-    let member = start(&etcd, "a", &dir.path().join("a"), SHORTER).await;
-    old.assert_waited_out_by(&member).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_on_a_copy_of_a_data_directory_does_not_evict_the_original() {
     let Some(etcd) = Etcd::start() else {
         return;
     };
     let [dir, copy] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
-    let original = start(&etcd, "a", dir.path(), LONG).await;
+    // A longer lease could delay a wrong eviction beyond the end of the test.
+    let lease = 5 * LEASE;
+    let original = start(&etcd, "a", dir.path(), lease).await;
     until_member(&original).await;
     let registration = dir.path().join("member.json");
     until("the member has saved its registration", || {
@@ -120,7 +92,7 @@ async fn a_member_on_a_copy_of_a_data_directory_does_not_evict_the_original() {
         let entry = entry.expect("readable");
         fs::copy(entry.path(), copy.path().join(entry.file_name())).expect("copied");
     }
-    let second = start(&etcd, "a", copy.path(), LONG).await;
+    let second = start(&etcd, "a", copy.path(), lease).await;
     until("the member has a view", || {
         second.node.domain().view().is_some()
     })
@@ -183,4 +155,38 @@ async fn a_new_member_grants_nothing_until_its_directory_records_the_cluster() {
     assert!(early.is_err(), "granted without a record");
     fs::remove_dir(blocker).expect("removed");
     assert!(within("the lock is granted", lock.write()).await.is_ok());
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_member_that_restarts_twice_on_an_empty_etcd_waits_out_the_old_lease() {
+        let Some(mut etcd) = Etcd::start() else {
+            return;
+        };
+        let dir = tempfile::tempdir().expect("a directory");
+        let old = OldHold::take(&mut etcd, dir.path()).await;
+        let member = start(&etcd, "a", dir.path(), SHORTER).await;
+        until("the member has a view", || {
+            member.node.domain().view().is_some()
+        })
+        .await;
+        member.kill().await;
+        let member = start(&etcd, "a", dir.path(), SHORTER).await;
+        old.assert_waited_out_by(&member).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_old_member_makes_a_cluster_that_a_new_member_founded_wait_out_the_old_lease() {
+        let Some(mut etcd) = Etcd::start() else {
+            return;
+        };
+        let dir = tempfile::tempdir().expect("a directory");
+        let old = OldHold::take(&mut etcd, &dir.path().join("a")).await;
+        let founder = start(&etcd, "n", &dir.path().join("n"), SHORTER).await;
+        until_member(&founder).await;
+        let member = start(&etcd, "a", &dir.path().join("a"), SHORTER).await;
+        old.assert_waited_out_by(&member).await;
+    }
 }
