@@ -20,7 +20,7 @@ const REPEATS: usize = 5;
 
 /// Lets one client hold many ranges of one lock, and another request all of them.
 pub(super) async fn ranges(count: usize) -> Outcome {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let mut neighbors = Neighbors::start(&server.address, 2).await?;
     let [holder, rival] = [0, 1].map(|client| neighbors.heavy[client].byte_range("file"));
     // The rival holds one byte, so that the server lends each range separately.
@@ -44,7 +44,7 @@ pub(super) async fn ranges(count: usize) -> Outcome {
 
 /// Creates cycles of two transactions, first on separate locks and then on ranges of one lock.
 pub(super) async fn deadlocks(count: usize) -> Outcome {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let mut neighbors = Neighbors::start(&server.address, 10).await?;
     let barrier = Arc::new(Barrier::new(2 * count));
     let tasks = (0..2 * count).map(|index| {
@@ -90,7 +90,7 @@ async fn join_range_cycle(client: Client, index: u64, barrier: Arc<Barrier>) -> 
 
 /// Queues the requests of ten clients for one lock, and serves them. A tenth are writers.
 pub(super) async fn waiters(count: usize) -> Outcome {
-    let server = Daemon::start();
+    let server = Daemon::start_with_lease("15s");
     let mut neighbors = Neighbors::start(&server.address, 11).await?;
     let holder = neighbors.heavy[10].rw_lock("hot").write_owned().await?;
     let tasks = (0..count).map(|index| {
