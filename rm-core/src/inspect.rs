@@ -11,6 +11,10 @@ use crate::view::View;
 pub const LIST_MAX: u32 = 1_000;
 /// Maximum number of holders, caches and waiting requests that one answer shows for a resource.
 pub const ENTRIES_MAX: usize = 256;
+/// The number of entries that a full answer reserves for waiting requests, for loans, and for the
+/// first entries with distinct modes.
+#[doc(hidden)]
+pub const ENTRIES_RESERVED: usize = 32;
 /// Maximum number of requests that an entry lists as its waiters or as its blockers.
 pub const EDGES_MAX: usize = 8;
 /// Maximum number of resources, and of requests, in one [`Answer::Top`].
@@ -122,7 +126,8 @@ pub struct ResourceView {
     pub type_name: String,
     /// The name of the resource.
     pub key: ResourceKey,
-    /// The holders, caches and waiting requests, up to [`ENTRIES_MAX`] entries.
+    /// The holders, caches and waiting requests, up to [`ENTRIES_MAX`] entries. A shortened list
+    /// keeps the oldest requests, and a hold and a loan in each of the first 16 modes.
     pub entries: Vec<Entry>,
     /// The number of entries omitted from the list.
     pub omitted: u32,

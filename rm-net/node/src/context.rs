@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use rm_core::id::escape_reserved;
 use rm_core::id::{Incarnation, NodeId, PeerId};
-use rm_core::runtime::{Domain, Quota};
+use rm_core::runtime::{Domain, Quota, WeakDomain};
 use rm_core::session::Ticket;
 use smallvec::SmallVec;
 use tokio::sync::{Notify, oneshot};
@@ -114,6 +114,8 @@ pub(crate) struct NodeContext {
     pub(crate) client: OnceLock<ClientOptions>,
     /// The proxy of a relay's predecessor, until this relay starts its own.
     pub(crate) former_proxy: Mutex<Option<Box<SavedProxy>>>,
+    /// The domain of a relay's own proxy.
+    pub(crate) proxy: Mutex<Option<WeakDomain>>,
     /// Set for a standalone server.
     pub(crate) first_loans: OnceLock<FirstLoans>,
     /// Notified when a relay should review its leases.
@@ -212,6 +214,7 @@ impl NodeContext {
             peers: PeerTable::default(),
             client: OnceLock::new(),
             former_proxy: Mutex::default(),
+            proxy: Mutex::default(),
             first_loans: OnceLock::new(),
             lease_review: Notify::new(),
             lender_changed: Notify::new(),

@@ -261,7 +261,7 @@ impl Survey {
             let compatible = subject.compatible(&resource);
             let is_relevant = match subject.spelling {
                 Spelling::Key(_) => true,
-                _ if subject.is_ancestor(&resource) => self.may_cover(subject, &view, &compatible),
+                _ if subject.is_ancestor(&resource) => may_cover(&view, &compatible),
                 Spelling::AnyType | Spelling::OfType(_) => {
                     !view.entries.is_empty() || view.omitted > 0
                 }
@@ -296,33 +296,30 @@ impl Survey {
             self.resources.push(self.unreported(&subject.name));
         }
     }
+}
 
-    /// Returns `true` if an ancestor may be held or wanted in a mode outside `compatible`.
-    ///
-    /// Every path has a loan on `/`, so its view is often incomplete. The modes of the loans still
-    /// limit what their debtors can hold.
-    fn may_cover(&mut self, subject: &Subject, view: &ResourceView, compatible: &[String]) -> bool {
-        // A writer below the ancestor excludes every holder that would cover the path.
-        let is_writer = |it: &Entry| it.kind == EntryKind::Holds && it.mode == "IntentWrite";
-        let has_writer = view.entries.iter().any(is_writer);
-        let is_unused =
-            |it: &Entry| it.kind == EntryKind::Caches && (has_writer || has_answered(view, it));
-        let mut used = view.entries.iter().filter(|entry| !is_unused(entry));
-        if used.any(|entry| !compatible.contains(&entry.mode)) {
-            return true;
-        }
+/// Returns `true` if an ancestor may be held or wanted in a mode outside `compatible`.
+///
+/// Every path has a loan on `/`, so its view is often incomplete. The modes of the loans still limit
+/// what their debtors can hold, and even a full view has a loan in each mode.
+fn may_cover(view: &ResourceView, compatible: &[String]) -> bool {
+    // A writer below the ancestor excludes every holder that would cover the path.
+    let is_writer = |it: &Entry| it.kind == EntryKind::Holds && it.mode == "IntentWrite";
+    let has_writer = view.entries.iter().any(is_writer);
 
-        let may_omit_loans = view.entries.len() >= ENTRIES_MAX && view.omitted > 0 && !has_writer;
-        if may_omit_loans && subject.spelling == Spelling::AnyType {
-            // Most names are not paths, and must not wait for a crowd of unrelated readers.
-            self.notes.push(format!(
-                "the path '{}' has too many readers to list, so a read lock on it is not ruled out",
-                readable(view.key.as_bytes())
-            ));
-            return false;
-        }
-        may_omit_loans
+    // In a full view, one loan stands for all the loans in its mode.
+    let is_full = view.entries.len() >= ENTRIES_MAX && view.omitted > 0;
+    let is_unused = |it: &Entry| {
+        it.kind == EntryKind::Caches && (has_writer || (!is_full && has_answered(view, it)))
+    };
+    let mut used = view.entries.iter().filter(|entry| !is_unused(entry));
+    if used.any(|entry| !compatible.contains(&entry.mode)) {
+        return true;
     }
+
+    // A server of 0.1.5 omits its loans first.
+    let is_own_loan = |it: &Entry| it.kind == EntryKind::Caches && it.via.is_empty();
+    is_full && !has_writer && !view.entries.iter().any(is_own_loan)
 }
 
 /// Returns the holders and waiters of one resource, without deciding whether it is free.

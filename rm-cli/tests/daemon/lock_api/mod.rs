@@ -7,6 +7,7 @@ mod fixture;
 mod handover;
 mod kinds;
 mod leases;
+mod queries;
 
 use std::time::{Duration, Instant};
 

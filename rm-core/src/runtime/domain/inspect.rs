@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::Domain;
 use crate::id::{NodeId, PeerId, ResourceKey, Stamp, Token, TypeId};
 use crate::inspect::{
-    Answer, ENTRIES_MAX, Entry, EntryKind, LIST_MAX, LongWait, Query, ResourceView, Summary,
-    TOP_MAX, TopView,
+    Answer, ENTRIES_MAX, ENTRIES_RESERVED, Entry, EntryKind, LIST_MAX, LongWait, Query,
+    ResourceView, Summary, TOP_MAX, TopView,
 };
 use crate::owner::{Owner, WaitingView};
 use crate::resource::{ResourceType, describe_mode};
@@ -328,8 +328,9 @@ impl<T: ResourceType> AnyInspect for Table<T> {
         let now = resource.context().host.now();
 
         let shown = resource.with_holders(|owner, guards| {
-            let view = view(&resource, owner, guards, now, names);
-            (view, owner.loans().map(|(peer, _)| peer).collect())
+            let loans = rare_modes_first(owner.loans(), |(_, loan)| owner.level_held(loan));
+            let view = view(&resource, owner, &loans, guards, now, names);
+            (view, loans.into_iter().map(|(peer, _)| peer).collect())
         });
         Some(shown)
     }
@@ -389,6 +390,7 @@ fn summary<T: ResourceType>(table: &Table<T>, entry: &ShardEntry<T>) -> Option<S
 fn view<T: ResourceType>(
     resource: &Resource<T>,
     owner: &Owner<T>,
+    loans: &[(PeerId, &T::Credit)],
     guards: &dyn Fn(Token) -> u32,
     now: Time,
     names: &PeerNames<'_>,
@@ -405,8 +407,12 @@ fn view<T: ResourceType>(
 
     let mut entries = Vec::new();
     let requests = || owner.waiting().filter(is_request);
-    let total = owner.holds().count() + owner.loans().count() + requests().count();
-    for (token, hold) in owner.holds().take(ENTRIES_MAX) {
+    let holds = rare_modes_first(owner.holds(), |(_, hold)| owner.level_held(&hold.credit));
+    let total = holds.len() + loans.len() + requests().count();
+
+    // A crowd of readers must not hide the writer that waits for them.
+    let reserved = loans.len().min(ENTRIES_RESERVED) + requests().take(ENTRIES_RESERVED).count();
+    for (token, hold) in holds.into_iter().take(ENTRIES_MAX - reserved) {
         entries.push(Entry {
             guards: guards(token),
             label: hold
@@ -429,7 +435,7 @@ fn view<T: ResourceType>(
     // crowds out the other.
     let capacity = ENTRIES_MAX - entries.len();
     let reserved_for_waiters = requests().take(capacity / 2).count();
-    for (peer, loan) in owner.loans().take(capacity - reserved_for_waiters) {
+    for &(peer, loan) in loans.iter().take(capacity - reserved_for_waiters) {
         let (node, node_id) = names(peer);
         entries.push(Entry {
             loan: owner.loan_id(peer),
@@ -454,6 +460,28 @@ fn view<T: ResourceType>(
         omitted,
         fence: owner.fence().now(),
     }
+}
+
+/// Collects `items`. In a crowd, the first item in each mode moves to the front, so that it is
+/// among the items that are listed and queried.
+fn rare_modes_first<I, M: Eq>(items: impl Iterator<Item = I>, mode_of: impl Fn(&I) -> M) -> Vec<I> {
+    let mut items = Vec::from_iter(items);
+    if items.len() <= ENTRIES_RESERVED {
+        return items;
+    }
+
+    let mut modes = Vec::new();
+    for index in 0..items.len() {
+        let mode = mode_of(&items[index]);
+        if !modes.contains(&mode) {
+            items[modes.len()..=index].rotate_right(1);
+            modes.push(mode);
+        }
+        if modes.len() == ENTRIES_RESERVED / 2 {
+            break;
+        }
+    }
+    items
 }
 
 /// Returns `false` for a prefetch, which has no caller and waits for no holder.

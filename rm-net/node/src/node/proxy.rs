@@ -72,6 +72,7 @@ impl Node {
         let client = builder.create_proxy(proxy, ticket).await?;
         let state = &client.sessions("proxy").context.node_state;
         state.serves_callers.store(true, Ordering::Relaxed);
+        *self.context.proxy.lock().unpoisoned() = Some(client.domain().downgrade());
         Ok(client)
     }
 }

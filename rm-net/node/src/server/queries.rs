@@ -1,6 +1,7 @@
 //! Answers operators' queries, using the server's own loan records and the responses of a
 //! resource's debtors.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,12 +9,13 @@ use std::time::Duration;
 use rm_core::error::LostReason;
 use rm_core::id::{Incarnation, NodeId, Order, PeerId, ResourceKey, TypeId};
 use rm_core::inspect::{
-    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, NodeRef, NodeRole, NodeState, Query,
-    ResourceView, StatusView,
+    Answer, EDGES_MAX, ENTRIES_MAX, ENTRIES_RESERVED, Entry, EntryKind, NodeRef, NodeRole,
+    NodeState, Query, ResourceView, StatusView, TOP_MAX, TopView,
 };
 use rm_core::policy::Decision;
-use rm_core::runtime::{Domain, Host as _};
+use rm_core::runtime::{Domain, Host as _, WeakDomain};
 use rm_core::session::packet::Body;
+use rm_process::Unpoisoned as _;
 
 use self::via::Reporter;
 use super::Server;
@@ -227,11 +229,19 @@ impl Server {
         };
         match query {
             Query::Status => Answer::Status(self.status(domain)),
-            Query::Top { .. } => {
+            Query::Top { limit, .. } => {
                 let Answer::Top(mut view) = domain.inspect(query, &names, &is_visible) else {
                     return Answer::Unknown;
                 };
                 view.uptime = self.context.now().since(self.started);
+
+                // The proxy serves the callers of a cached lock without this relay.
+                let proxy = self.context.proxy.lock().unpoisoned().clone();
+                if let Some(proxy) = proxy.as_ref().and_then(WeakDomain::upgrade)
+                    && let Answer::Top(callers) = proxy.inspect(query, &names, &is_visible)
+                {
+                    add_waits(&mut view, *callers, *limit);
+                }
                 Answer::Top(view)
             }
             Query::Health
@@ -390,6 +400,20 @@ fn timeout(asker: Option<&Peer>) -> Duration {
     }
 }
 
+/// Adds the requests of `other` that `view` lacks, and keeps the `limit` longest waits.
+fn add_waits(view: &mut TopView, other: TopView, limit: u32) {
+    let known = BTreeSet::from_iter(view.waits.iter().map(|wait| wait.order));
+    let added = other.waits.into_iter();
+    (view.waits).extend(added.filter(|wait| !known.contains(&wait.order)));
+    view.waits.sort_by_key(|wait| Reverse(wait.age));
+
+    // Both views may have omitted the same requests.
+    let limit = limit.clamp(1, TOP_MAX) as usize;
+    let excess = view.waits.len().saturating_sub(limit);
+    view.omitted = view.omitted.max(other.omitted) + excess as u64;
+    view.waits.truncate(limit);
+}
+
 /// Returns `true` if `view` has an entry that `peer` has forwarded for another node.
 fn is_relay(view: &ResourceView, peer: &Peer) -> bool {
     view.entries.iter().any(|entry| entry.via == peer.name)
@@ -522,8 +546,14 @@ impl PartialAnswer {
             EntryKind::Waits => (3, entry.order),
             EntryKind::Caches => (4, None),
         });
-        self.omit(self.view.entries.len().saturating_sub(ENTRIES_MAX));
-        self.view.entries.truncate(ENTRIES_MAX);
+
+        let excess = self.view.entries.len().saturating_sub(ENTRIES_MAX);
+        self.omit(excess);
+        let reserved = reserved_entries(&self.view.entries);
+        let others = (0..self.view.entries.len()).filter(|index| !reserved.contains(index));
+        for index in others.rev().take(excess) {
+            self.view.entries.remove(index);
+        }
     }
 
     fn finish(mut self) -> ResourceView {
@@ -531,6 +561,24 @@ impl PartialAnswer {
         self.view.omitted = self.view.omitted.max(self.own_omitted);
         self.view
     }
+}
+
+/// Returns the indexes of the sorted `entries` that no crowd may displace: the oldest requests, and
+/// for each other kind the first entry in each mode. Only this node's own loans count, because they
+/// limit the modes of all holders below.
+fn reserved_entries(entries: &[Entry]) -> BTreeSet<usize> {
+    let of_kind = |kind| (0..entries.len()).filter(move |&index| entries[index].kind == kind);
+    let mut reserved = BTreeSet::from_iter(of_kind(EntryKind::Waits).take(ENTRIES_RESERVED));
+
+    for kind in [EntryKind::Holds, EntryKind::Silent, EntryKind::Caches] {
+        let mut modes = BTreeSet::new();
+        let firsts = of_kind(kind).filter(|&index| {
+            let entry = &entries[index];
+            (kind != EntryKind::Caches || entry.via.is_empty()) && modes.insert(&entry.mode)
+        });
+        reserved.extend(firsts.take(ENTRIES_RESERVED));
+    }
+    reserved
 }
 
 pub(crate) fn totals_by_name(totals: &rm_core::runtime::Totals) -> Vec<(String, u64)> {

@@ -1,0 +1,83 @@
+//! Tests of the queries about locks that only the HTTP callers of one agent use.
+
+use rm_test_support::cli::{objects, rmctl};
+use rm_test_support::process::{code, finish};
+use rm_test_support::wait::wait_until;
+use serde_json::{Value, json};
+
+use super::fixture::{Api, new_hold};
+use super::start;
+
+/// Waits until the command `args` at the agent prints an object that satisfies `is_expected`.
+fn until_object(api: &Api, args: &[&str], is_expected: impl Fn(&Value) -> bool) {
+    let args = [&["--json", "--endpoints", &api.agent.address], args].concat();
+    wait_until("the query has the expected output", || {
+        let object = objects(&finish(rmctl(&args))).pop();
+        object.clone().filter(&is_expected).ok_or(object)
+    });
+}
+
+/// Makes more callers read paths below `data` than one answer can list.
+fn read_many_paths(api: &Api) {
+    for number in 0..300 {
+        api.hold(&json!({"name": format!("data/{number}"), "type": "path", "mode": "read"}));
+    }
+}
+
+#[test]
+fn top_shows_a_queue_of_callers() {
+    let (_server, api, _dir) = start(&[]);
+    api.hold(&json!({"name": "a"}));
+    for _ in 0..3 {
+        api.put(&new_hold(), &json!({"name": "a"}));
+    }
+
+    let has_queue = |top: &Value| top["contended"][0]["waiting"] == 3;
+    until_object(&api, &["top", "--interval=50ms"], has_queue);
+}
+
+#[test]
+fn why_finds_a_deadlock_between_callers() {
+    let (_server, api, _dir) = start(&[]);
+    api.hold(&json!({"name": "a", "label": "import"}));
+    api.hold(&json!({"name": "b", "label": "export"}));
+    api.put(&new_hold(), &json!({"name": "b", "label": "import"}));
+    api.put(&new_hold(), &json!({"name": "a", "label": "export"}));
+
+    until_object(&api, &["why", "a"], |why| {
+        why["paths"][0]["deadlock"] == true
+    });
+}
+
+#[test]
+fn crowd_of_readers_hides_no_waiting_writer() {
+    let (_server, api, _dir) = start(&[]);
+    for _ in 0..300 {
+        api.hold(&json!({"name": "a", "mode": "read"}));
+    }
+    api.put(&new_hold(), &json!({"name": "a", "label": "resize"}));
+
+    until_object(&api, &["why", "a"], |why| {
+        why["waits"][0]["label"] == "resize"
+    });
+}
+
+#[test]
+fn crowd_below_a_path_hides_no_reader_of_that_path() {
+    let (server, api, _dir) = start(&[]);
+    read_many_paths(&api);
+    api.hold(&json!({"name": "data", "type": "path", "mode": "read"}));
+
+    let output = server.run(&["wait", "-w0", "data/x"]);
+    assert_ne!(code(&output), Some(0), "{output:?}");
+    until_object(&api, &["why", "data/x"], |why| why["state"] == "busy");
+}
+
+#[test]
+fn crowd_below_a_path_leaves_its_other_children_free() {
+    let (server, api, _dir) = start(&[]);
+    read_many_paths(&api);
+
+    let output = server.run(&["wait", "-w60", "--type=path", "data/x"]);
+    assert_eq!(code(&output), Some(0), "{output:?}");
+}
