@@ -22,9 +22,9 @@ pub(crate) struct WhyArgs {
 }
 
 const WHY_HELP: &str = "\
-The output fits on one screen. It has the holders, the locks that they are
-waiting for, any deadlock, the oldest requests and suggested actions. With
---json, no list is shortened.
+The output has the holders, the locks that they are waiting for, any deadlock,
+the oldest requests and suggested actions. Its lists are shortened to fit on
+one screen, except with --json.
 
 A node that holds one lock and waits for another may be running one task or two.
 Use labels to distinguish these cases.

@@ -9,7 +9,7 @@ use rm_core::modes::TypeDescription;
 
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
-use crate::remote::servers::Servers;
+use crate::remote::servers::reconnect::Reconnecting;
 use crate::remote::types;
 use crate::report::why::subject::Subject;
 use crate::report::why::survey::Survey;
@@ -19,13 +19,11 @@ const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// A poller for the state of one lock.
 #[derive(Debug)]
-pub(crate) struct ChangePoller<'a> {
-    endpoints: &'a [String],
+pub(crate) struct ChangePoller {
+    connections: Reconnecting,
     subject: Subject,
     /// The type that the caller has learned from the first endpoint, which may be a relay.
     expected: Option<TypeDescription>,
-    output: Output,
-    servers: Option<Servers>,
     contact: Contact,
 }
 
@@ -37,37 +35,37 @@ enum Contact {
     LostSince(Instant),
 }
 
-impl<'a> ChangePoller<'a> {
+impl ChangePoller {
     /// Creates a poller whose polls fail unless the servers have the type `expected`.
-    pub(crate) const fn new(
-        endpoints: &'a [String],
+    pub(crate) fn new(
+        endpoints: &[String],
         subject: Subject,
         expected: Option<TypeDescription>,
         output: Output,
     ) -> Self {
         Self {
-            endpoints,
+            connections: Reconnecting::new(endpoints.to_vec(), output),
             subject,
             expected,
-            output,
-            servers: None,
             contact: Contact::Never,
         }
     }
 
     /// Returns the current state of the lock.
     pub(crate) async fn poll(&mut self) -> Result<Survey, Failure> {
-        let failure = match self.ask().await {
-            Ok(survey) => {
+        // A relay answers for its own clients even if it has no server.
+        let (survey, failure) = match self.ask().await {
+            Ok((survey, None)) => {
                 self.contact = Contact::Established;
                 return Ok(survey);
             }
-            Err(failure) => failure,
+            Ok((survey, Some(failure))) => (Some(survey), failure),
+            Err(failure) => (None, failure),
         };
 
         let since = match self.contact {
-            Contact::Never => return Err(failure),
-            Contact::Established => Instant::now(),
+            Contact::Never if survey.is_none() => return Err(failure),
+            Contact::Never | Contact::Established => Instant::now(),
             Contact::LostSince(since) => since,
         };
         self.contact = Contact::LostSince(since);
@@ -75,24 +73,25 @@ impl<'a> ChangePoller<'a> {
         // A server that is about to exit answers as if it did not understand the query.
         let may_pass = matches!(failure.exit, Exit::UNAVAILABLE | Exit::PROTOCOL);
         match may_pass && since.elapsed() < OUTAGE_MAX {
-            true => Ok(Survey::failed(&self.subject.name, failure)),
+            true => Ok(survey.unwrap_or_else(|| Survey::failed(&self.subject.name, failure))),
             false => Err(failure),
         }
     }
 
-    async fn ask(&mut self) -> Result<Survey, Failure> {
-        let servers = Servers::reuse(self.servers.take(), self.endpoints, self.output).await?;
-        let servers = self.servers.insert(servers);
+    /// Returns a survey, and the failure if a relay's creditor is unavailable.
+    async fn ask(&mut self) -> Result<(Survey, Option<Failure>), Failure> {
+        let servers = self.connections.servers().await?;
         if let Some(expected) = &self.expected {
             types::require_same(servers, expected).await?;
         }
-        Survey::of(servers, &self.subject).await
+
+        let survey = Survey::of(servers, &self.subject).await?;
+        let is_outage = |failure: &Failure| failure.exit == Exit::UNAVAILABLE;
+        Ok((survey, servers.upstream_failure().filter(is_outage)))
     }
 
     /// Disconnects from the servers.
     pub(crate) async fn close(self) {
-        if let Some(servers) = self.servers {
-            servers.close().await;
-        }
+        self.connections.close().await;
     }
 }

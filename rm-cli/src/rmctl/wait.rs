@@ -71,7 +71,7 @@ pub(crate) async fn run(
 
 /// Returns the first survey that finds the lock free.
 async fn until_free(
-    poller: &mut ChangePoller<'_>,
+    poller: &mut ChangePoller,
     args: &WaitArgs,
     limit: CommandWait,
 ) -> Result<Survey, Failure> {

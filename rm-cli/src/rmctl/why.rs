@@ -11,6 +11,7 @@ use crate::remote::servers::Servers;
 use crate::remote::similar_names::notice_similar;
 use crate::report::why::explanation::Explanation;
 use crate::report::why::graph::{Graph, GraphWait};
+use crate::report::why::layout::Section;
 use crate::report::why::subject::Subject;
 use crate::report::why::survey::Survey;
 use crate::report::why::{WhyLine, layout, notice_other_types};
@@ -44,12 +45,16 @@ async fn explain(servers: &mut Servers, args: &WhyArgs, output: Output) -> Resul
         return Err(Failure::new(Exit::NOT_DONE, error).hint("omit --for to see the queue"));
     }
 
-    for resource in survey.resources {
-        let explanation = Explanation::of(servers, resource).await?;
-        let from = whose(&explanation.graph, wanted);
-        output.print(&WhyLine::new(&explanation, from), || {
-            layout::describe(&explanation, wanted.and(from))
-        })?;
+    let explanations = Explanation::of_each(servers, survey).await?;
+    let sections = explanations.iter().map(|explanation| Section {
+        explanation,
+        traced: wanted.and(whose(&explanation.graph, wanted)),
+    });
+    let texts = layout::describe(&Vec::from_iter(sections));
+
+    for (explanation, text) in explanations.iter().zip(texts) {
+        let line = WhyLine::new(explanation, whose(&explanation.graph, wanted));
+        output.print(&line, || text)?;
     }
     Ok(Exit::OK)
 }

@@ -91,4 +91,14 @@ mod stress {
         daemon.child.kill_and_wait();
         assert_eq!(watch.end().code(), Some(75));
     }
+
+    #[test]
+    fn watch_behind_an_agent_fails_after_a_long_outage() {
+        let mut server = Daemon::start();
+        let agent = Agent::of(&server);
+        let mut watch = Running::start(agent.rmctl(&["watch", "x"]));
+        watch.lines.next().expect("a line");
+        server.child.kill_and_wait();
+        assert_eq!(watch.end().code(), Some(75));
+    }
 }

@@ -298,3 +298,17 @@ fn top_includes_a_member_that_it_missed_at_its_start() {
         "{line}"
     );
 }
+
+#[test]
+fn watch_moves_to_another_member_if_its_only_endpoint_stops() {
+    let Some((cluster, _)) = start_cluster() else {
+        return;
+    };
+    let watch = Running::start(cluster.servers[0].rmctl(&["--json", "watch", "x"]));
+    watch.lines.next().expect("a line");
+
+    cluster.servers[0].signal(Signal::TERM);
+    until_members(&cluster.servers[1], 2);
+    let _holder = cluster.servers[1].hold(&["x"], "read line");
+    watch.lines.find(r#""state":"held""#).expect("a line");
+}

@@ -4,7 +4,7 @@ use rm_node::internal::relays;
 
 use super::graph::{Graph, GraphHolder, Possession};
 use super::paths::{Path, follow};
-use super::survey::{Surveyed, Verdict};
+use super::survey::{Survey, Surveyed, Verdict};
 use crate::io::exit::Failure;
 use crate::remote::servers::Servers;
 
@@ -19,6 +19,18 @@ pub(crate) struct Explanation {
 }
 
 impl Explanation {
+    /// Explains each resource of `survey`.
+    pub(crate) async fn of_each(
+        servers: &mut Servers,
+        survey: Survey,
+    ) -> Result<Vec<Self>, Failure> {
+        let mut explanations = Vec::new();
+        for resource in survey.resources {
+            explanations.push(Self::of(servers, resource).await?);
+        }
+        Ok(explanations)
+    }
+
     /// Follows the holders of `resource` to the other resources that they wait for.
     pub(crate) async fn of(servers: &mut Servers, resource: Surveyed) -> Result<Self, Failure> {
         let Surveyed { graph, verdict, .. } = resource;

@@ -185,16 +185,16 @@ impl Graph {
                 EntryKind::Caches => Possession::Cached,
                 EntryKind::Waits => continue,
             };
-            let is_detailed = has == Possession::Cached && is_detailed(&view, entry);
+            if has == Possession::Cached && is_detailed(&view, entry) {
+                continue;
+            }
+
             let asked_for = if has == Possession::Held && entry.wanted_by.is_empty() {
                 recalled_through(&view, entry)
             } else {
                 &entry.wanted_by
             };
             let wanted_by: Vec<usize> = asked_for.iter().filter_map(place).collect();
-            if is_detailed {
-                continue;
-            }
             if has == Possession::Cached && wanted_by.is_empty() && entry.lease_left.is_none() {
                 caches += 1;
                 continue;

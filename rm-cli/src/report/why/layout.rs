@@ -42,22 +42,44 @@ impl Lengths {
     }
 }
 
-/// Returns the report for one resource. `traced` is the index of a request to trace to its blockers.
-pub(crate) fn describe(explanation: &Explanation, traced: Option<usize>) -> String {
-    let mut lengths = Lengths::LONGEST;
-    loop {
-        let lines = lay_out(explanation, traced, lengths);
-        match lengths.shorter() {
-            Some(shorter) if rows(&lines) > ROWS_MAX => lengths = shorter,
-            _ => return lines.join("\n"),
-        }
-    }
+/// One resource of a report.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Section<'a> {
+    pub(crate) explanation: &'a Explanation,
+    /// The index of a request to trace to its blockers.
+    pub(crate) traced: Option<usize>,
 }
 
-/// Returns the report for one resource without terminal styles.
+/// Returns the text of each of `sections`. If they do not fit on the screen together, each but the
+/// first is reduced to its holder, unless it traces a request.
+pub(crate) fn describe(sections: &[Section<'_>]) -> Vec<String> {
+    let all_lengths = || std::iter::successors(Some(Lengths::LONGEST), |it| it.shorter());
+    let mut texts = Vec::new();
+    'search: for detailed in [sections.len(), 1] {
+        for lengths in all_lengths() {
+            let lay_out = |(index, section): (usize, &Section<'_>)| match index < detailed
+                || section.traced.is_some()
+            {
+                true => lay_out(section.explanation, section.traced, lengths),
+                false => summarize(section.explanation),
+            };
+            texts = Vec::from_iter(sections.iter().enumerate().map(lay_out));
+            if rows(&texts.concat()) <= ROWS_MAX {
+                break 'search;
+            }
+        }
+    }
+    texts.iter().map(|lines| lines.join("\n")).collect()
+}
+
+/// Returns the report for `explanations` without terminal styles.
 #[cfg(feature = "top")]
-pub(crate) fn describe_unstyled(explanation: &Explanation) -> String {
-    let text = describe(explanation, None);
+pub(crate) fn describe_unstyled(explanations: &[Explanation]) -> String {
+    let sections = explanations.iter().map(|explanation| Section {
+        explanation,
+        traced: None,
+    });
+    let text = describe(&Vec::from_iter(sections)).join("\n");
     text.replace(BAD, "").replace(PLAIN, "")
 }
 
@@ -82,7 +104,10 @@ fn lay_out(explanation: &Explanation, traced: Option<usize>, lengths: Lengths) -
         lines.push(explanation.verdict.no_holders().into());
     }
 
-    lines.extend(paths.iter().take(lengths.holders).flat_map(path_lines));
+    // Several paths can differ only in their final holders, which are not shown.
+    let mut chains = Vec::from_iter(paths.iter().map(path_lines));
+    chains.dedup();
+    lines.extend(chains.into_iter().take(lengths.holders).flatten());
 
     // The length of a long queue includes the omitted entries.
     if graph.omitted > 0 && graph.queue.precision != Precision::About {
@@ -107,6 +132,13 @@ fn lay_out(explanation: &Explanation, traced: Option<usize>, lengths: Lengths) -
     lines
 }
 
+/// Returns the headline and the first holder of a resource.
+fn summarize(explanation: &Explanation) -> Vec<String> {
+    let holders = explanation.graph.holders_by_relevance();
+    let holder = holders.first().copied().map(render::summarize_holder);
+    [headline(explanation)].into_iter().chain(holder).collect()
+}
+
 /// Returns a one-line summary of the resource.
 fn headline(explanation: &Explanation) -> String {
     let Explanation { graph, verdict, .. } = explanation;
@@ -116,13 +148,17 @@ fn headline(explanation: &Explanation) -> String {
     }
 
     let is_held = graph.holders.iter().any(|it| it.has == Possession::Held);
+    let no_waiters = match graph.queue.precision {
+        Precision::Exact => "no waiters",
+        Precision::About | Precision::AtLeast => "no known waiters",
+    };
     let state = match (graph.waits.len(), graph.caches) {
         (1.., _) => format!("{} waiting", plural(graph.queue, "request", "requests")),
-        _ if is_held => "no waiters; it is held".into(),
-        _ if graph.is_held() => "no waiters; it may be held".into(),
-        (_, 0) => format!("no waiters, {no_holders}"),
-        (_, 1) => format!("no waiters, {no_holders}; one node has it cached"),
-        (_, caches) => format!("no waiters, {no_holders}; {caches} nodes have it cached"),
+        _ if is_held => format!("{no_waiters}; it is held"),
+        _ if graph.is_held() => format!("{no_waiters}; it may be held"),
+        (_, 0) => format!("{no_waiters}, {no_holders}"),
+        (_, 1) => format!("{no_waiters}, {no_holders}; one node has it cached"),
+        (_, caches) => format!("{no_waiters}, {no_holders}; {caches} nodes have it cached"),
     };
     format!("{name} ({}): {state}", escape_text(&graph.type_name))
 }
@@ -183,6 +219,28 @@ mod tests {
     use super::super::survey::Verdict;
     use super::*;
 
+    fn text_of(explanation: &Explanation, traced: Option<usize>) -> String {
+        describe(&[Section {
+            explanation,
+            traced,
+        }])
+        .concat()
+    }
+
+    #[test]
+    fn contended_ancestors_leave_the_holder_on_the_screen() {
+        let explanation = busy(crowd(3, 3));
+        let section = Section {
+            explanation: &explanation,
+            traced: None,
+        };
+        let text = describe(&[section; 4]).join("\n");
+
+        let lines = Vec::from_iter(text.lines().map(String::from));
+        assert!(rows(&lines) <= ROWS_MAX, "{text}");
+        assert_eq!(text.matches("3 requests waiting").count(), 4, "{text}");
+    }
+
     #[test]
     fn report_has_the_holder_then_a_flat_queue_then_the_advice() {
         let expected = "\
@@ -197,7 +255,7 @@ queue, oldest first:
 suggestions:
 - let nightly on n2 finish, or stop it
 - revoke the lock: rmctl release --force --reason TEXT volumes/42";
-        assert_eq!(describe(&busy(night()), None), expected);
+        assert_eq!(text_of(&busy(night()), None), expected);
     }
 
     #[test]
@@ -205,7 +263,7 @@ suggestions:
         for (holders, waits, omitted) in [(1, 30, 0), (60, 3, 0), (6, ENTRIES_MAX - 6, 2_750)] {
             let mut view = crowd(holders, waits);
             view.omitted = omitted;
-            let text = describe(&busy(view), Some(waits - 1));
+            let text = text_of(&busy(view), Some(waits - 1));
 
             let lines = Vec::from_iter(text.lines().map(String::from));
             assert!(rows(&lines) <= ROWS_MAX, "{text}");
@@ -222,7 +280,7 @@ suggestions:
         explanation.graph.doubts.push("b does not answer".into());
         explanation.verdict = Verdict::Unknown(explanation.graph.doubts.clone());
         assert_eq!(
-            describe(&explanation, None),
+            text_of(&explanation, None),
             "x (rw-lock): no waiters, no known holders\nincomplete information: b does not answer"
         );
     }

@@ -155,15 +155,11 @@ async fn explained(sampler: &mut Sampler, name: &str) -> Result<String, Failure>
             "the server returned an invalid resource name",
         )
     })?;
-    let mut servers = sampler.servers().await?;
-    let mut texts = Vec::new();
-    let survey = Survey::of(&mut servers, &Subject::named(&key, None)).await?;
-    for resource in survey.resources {
-        let explanation = Explanation::of(&mut servers, resource).await?;
-        texts.push(layout::describe_unstyled(&explanation));
-    }
-    sampler.keep(servers);
-    Ok(texts.join("\n\n"))
+
+    let servers = sampler.connections.servers().await?;
+    let survey = Survey::of(servers, &Subject::named(&key, None)).await?;
+    let explanations = Explanation::of_each(servers, survey).await?;
+    Ok(layout::describe_unstyled(&explanations))
 }
 
 /// Key events from a reader thread, which exits when this value is dropped.

@@ -19,7 +19,8 @@ use crate::io::output::{Output, hex, millis, readable};
 use crate::remote::activity::{Activity, Wanted};
 use crate::remote::contact::not_understood;
 use crate::remote::keys::path_spelling;
-use crate::remote::servers::{Scope, Servers};
+use crate::remote::servers::Scope;
+use crate::remote::servers::reconnect::Reconnecting;
 use crate::report::contended::{CONTENDED_MAX, Contention};
 use crate::report::long_wait::TopWaitLine;
 use crate::report::status::node_state;
@@ -91,11 +92,9 @@ pub(super) struct HotLine {
 /// Takes repeated samples of the servers' statistics.
 #[derive(Debug)]
 pub(super) struct Sampler {
-    endpoints: Vec<String>,
-    output: Output,
+    pub(super) connections: Reconnecting,
     pub(super) prefix: Vec<u8>,
     pub(super) sort: Sort,
-    servers: Option<Servers>,
     before: Option<PreviousCounts>,
 }
 
@@ -117,34 +116,30 @@ impl Sampler {
         sort: Sort,
     ) -> Self {
         Self {
-            endpoints,
-            output,
+            connections: Reconnecting::new(endpoints, output),
             prefix,
             sort,
-            servers: None,
             before: None,
         }
     }
 
     /// Returns the sampler with notices disabled.
     #[cfg(feature = "top")]
-    pub(super) fn quiet(self) -> Self {
-        Self {
-            output: self.output.quiet(),
-            ..self
-        }
+    pub(super) fn quiet(mut self) -> Self {
+        self.connections.output = self.connections.output.quiet();
+        self
     }
 
     /// Takes a sample, with rates computed since the previous one.
     pub(super) async fn sample(&mut self) -> Result<TopLine, Failure> {
-        let mut servers = self.servers().await?;
+        let servers = self.connections.servers().await?;
         let doubts = servers.doubts(Scope::Any).await?;
         let statuses = servers.statuses().await?;
 
         // Query all names, so that the per-server totals are complete. The prefix filters only the
         // display.
         let prefix = &self.prefix;
-        let activity = Activity::of(&mut servers, b"", Wanted::EachLock { prefix }).await?;
+        let activity = Activity::of(servers, b"", Wanted::EachLock { prefix }).await?;
         if activity.views.is_empty() {
             return Err(not_understood());
         }
@@ -152,38 +147,31 @@ impl Sampler {
         waits.retain(|wait| wait.key.as_bytes().starts_with(prefix));
 
         // Record the counts first, because an unresponsive holder delays the queries.
-        let mut line = self.line(&statuses, activity.views);
-        line.contention = Contention::of(&mut servers, waits.iter().collect(), CONTENDED_MAX).await;
+        let mut line = Self::line(&mut self.before, prefix, &statuses, activity.views);
+        line.sort(self.sort);
+        line.contention = Contention::of(servers, waits.iter().collect(), CONTENDED_MAX).await;
 
         line.doubts = servers.doubts_since(doubts, Scope::Any).await;
         line.doubts.extend(activity.doubts);
         if line.locks.is_empty() && waits.is_empty() {
             line.doubts.extend(path_spelling(&self.prefix));
         }
-        self.servers = Some(servers);
         Ok(line)
     }
 
-    /// Returns connections to all servers.
-    pub(super) async fn servers(&mut self) -> Result<Servers, Failure> {
-        Servers::reuse(self.servers.take(), &self.endpoints, self.output).await
-    }
-
-    /// Stores working connections for reuse.
-    #[cfg(feature = "top")]
-    pub(super) fn keep(&mut self, servers: Servers) {
-        self.servers = Some(servers);
-    }
-
     pub(super) async fn close(self) {
-        if let Some(servers) = self.servers {
-            servers.close().await;
-        }
+        self.connections.close().await;
     }
 
-    fn line(&mut self, statuses: &[StatusView], views: Vec<TopView>) -> TopLine {
+    /// Returns the rates since the `previous` counts, and replaces those counts.
+    fn line(
+        previous: &mut Option<PreviousCounts>,
+        prefix: &[u8],
+        statuses: &[StatusView],
+        views: Vec<TopView>,
+    ) -> TopLine {
         let now = Instant::now();
-        let before = self.before.take();
+        let before = previous.take();
         let duration = before.as_ref().map(|before| now - before.at);
         let rates = Rates { duration };
         let mut next = PreviousCounts {
@@ -207,17 +195,16 @@ impl Sampler {
                 let of = (view.node.clone(), hot.type_id, hot.key.clone());
                 let was = before.as_ref().and_then(|before| before.locks.get(&of));
                 next.locks.insert(of, (hot.grants, hot.recalls));
-                if hot.key.as_bytes().starts_with(&self.prefix) {
+                if hot.key.as_bytes().starts_with(prefix) {
                     line.locks.push(HotLine::new(hot, &view.node, was, rates));
                 }
             }
             let waits = view.waits.into_iter();
-            let waits = waits.filter(|wait| wait.key.as_bytes().starts_with(&self.prefix));
+            let waits = waits.filter(|wait| wait.key.as_bytes().starts_with(prefix));
             line.waits.extend(waits.map(TopWaitLine::from));
         }
         line.waits
             .sort_by_key(|wait| std::cmp::Reverse(wait.waited_ms));
-        line.sort(self.sort);
         line.servers = statuses
             .iter()
             .map(|status| {
@@ -226,7 +213,7 @@ impl Sampler {
                 ServerLine::new(status, rates.of(was.copied(), is))
             })
             .collect();
-        self.before = Some(next);
+        *previous = Some(next);
         line
     }
 }
@@ -421,9 +408,7 @@ pub(super) mod tests {
                 .into(),
             ..StatusView::default()
         };
-        let output = Output::new(false);
-        let mut sampler = Sampler::new(Vec::new(), output, Vec::new(), Sort::Moves);
-        let line = sampler.line(&[status], vec![view.clone(), view]);
+        let line = Sampler::line(&mut None, b"", &[status], vec![view.clone(), view]);
         assert_eq!(line.omitted, u64::MAX);
         assert_eq!(line.servers[0].hit_percent, Some(1));
     }

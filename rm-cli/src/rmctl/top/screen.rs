@@ -317,14 +317,19 @@ impl Screen {
         let locks = &self.line.contention.contended;
         let names = locks.iter().map(|lock| lock.name.chars().count());
         let name_width = names.fold(CONTENDED[0].len(), usize::max);
+        let name_width = name_width.min(usize::from(area.width / 4));
         let widths = [
-            Constraint::Length(name_width.min(usize::from(area.width / 4)) as u16),
+            Constraint::Length(name_width as u16),
             Constraint::Fill(1),
             Constraint::Length(11),
             Constraint::Length(7),
             Constraint::Length(12),
         ];
-        let table = Table::new(locks.iter().map(contended_row).map(Row::new), widths);
+        let rows = locks.iter().map(contended_row).map(|mut cells| {
+            cells[0] = keep_end(&cells[0], name_width);
+            Row::new(cells)
+        });
+        let table = Table::new(rows, widths);
         let table = mark(
             table.header(header(&CONTENDED)),
             self.focus() == Pane::Contended,
@@ -358,6 +363,17 @@ fn mark(table: Table<'_>, is_chosen: bool) -> Table<'_> {
         table.row_highlight_style(Style::new().add_modifier(Modifier::REVERSED))
     } else {
         table
+    }
+}
+
+/// Shortens `name` to `width` characters. Related names usually differ at their ends.
+fn keep_end(name: &str, width: usize) -> String {
+    match name.chars().count().saturating_sub(width) {
+        0 => name.into(),
+        excess => ['…']
+            .into_iter()
+            .chain(name.chars().skip(excess + 1))
+            .collect(),
     }
 }
 
