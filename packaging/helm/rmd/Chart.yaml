@@ -2,8 +2,8 @@ apiVersion: v2
 name: rmd
 description: A distributed lock service of three members, each with etcd in its pod
 type: application
-version: 0.1.5
-appVersion: 0.1.5
+version: 0.1.6
+appVersion: 0.1.6
 home: https://example.org/rm
 annotations:
   image: example.org/rm/rmd
