@@ -114,9 +114,8 @@ fn long_queue_hides_no_other_contended_lock() {
     let agent = &site.agents[0];
     let _holders = ["x/42", "x/4"].map(|name| hold(agent, "backup", name));
     let _crowd = site.queue(&site.agents[..1], "x/42", 260);
-    until_top(agent, |top| {
-        top["contended"][0]["waiting"].as_u64() >= Some(260)
-    });
+    let fills_an_answer = |top: &Value| top["contended"][0]["waiting"].as_u64() > Some(256);
+    until_top(agent, fills_an_answer);
 
     let _late = site.queue(&site.agents[..1], "x/4", 1);
     until_top(agent, |top| top["contended"][1]["name"] == "x/4");

@@ -7,7 +7,8 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, EntryKind, Query};
 use rm_net::{Client, Node};
 use rm_rwlock::AcquireError;
-use rm_test_support::net::{Cluster, TIMEOUT, connect, long_cache};
+use rm_test_support::net::{Cluster, TIMEOUT, connect, connect_with, long_cache};
+use rm_test_support::proxy::{Cable, Proxy};
 
 /// A lease that exceeds every timeout, so that no test passes because of its expiry.
 const LEASE: Duration = Duration::from_secs(600);
@@ -52,10 +53,12 @@ async fn hundreds_of_concurrent_requests_are_all_granted() {
 #[tokio::test]
 async fn error_does_not_claim_that_a_borrower_holds_the_lock() {
     let cluster = Cluster::start().await;
-    let client = cluster.client_with("a", long_cache).await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let client = connect_with(&proxy.endpoint, "a", long_cache).await;
     drop(client.rw_lock("x").write_owned().await.expect("granted"));
 
-    // A zero timeout ends before the client can answer the recall.
+    // The timeout must end before the client answers the recall.
+    proxy.set(Cable::Deaf);
     let request = cluster.server.rw_lock("x").write_owned();
     let error = request.timeout(Duration::ZERO).await.expect_err("lent");
     assert!(
