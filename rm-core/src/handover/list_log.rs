@@ -1,6 +1,6 @@
 //! The replication of this member's borrower list in one view.
 //!
-//! Each change to the list is numbered, and is sent in a [`Report`](super::Report) until it is
+//! Each change to the list is numbered, and is sent in a [report](super::report) until it is
 //! acknowledged. A member receives the changes in order, so its copy is an earlier state of the
 //! list.
 //!

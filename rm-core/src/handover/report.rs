@@ -52,8 +52,8 @@ pub struct Report {
     pub books: Vec<ReportedLedger>,
     /// Whether the reporter keeps copies of other members' borrower lists.
     pub keeps_borrowers: bool,
-    /// Whether the reporter can apply [additions](super::BorrowerChange::is_addition) to those
-    /// copies. Set only in the first part.
+    /// Whether the reporter can apply [additions](super::lists::BorrowerChange::is_addition) to
+    /// those copies. Set only in the first part.
     pub accepts_additions: bool,
     /// The reporter's copies of the borrower lists of departed members. They are sent before the
     /// ledgers.
@@ -87,7 +87,7 @@ pub enum MemberNote {
     Closed {
         /// The sender's sequence number for the entry that follows this batch.
         next: u64,
-        /// At most [`RUNS_MAX`](super::RUNS_MAX) incarnations.
+        /// At most [`RUNS_MAX`](super::lists::RUNS_MAX) incarnations.
         incarnations: Vec<Incarnation>,
     },
     /// Acknowledges `Closed`.
