@@ -478,7 +478,7 @@ fn since_2020() -> Duration {
 /// Returns a random identity for a new database.
 pub(super) fn fresh_id() -> io::Result<ServerId> {
     let mut random = [0; 16];
-    getrandom::fill(&mut random).map_err(io::Error::other)?;
+    getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
     Ok(ServerId(u128::from_be_bytes(random)))
 }
 
