@@ -270,10 +270,12 @@ impl Columns {
     }
 }
 
-/// Formats `count` followed by the noun `one` if it is 1, and by `many` otherwise.
+/// Formats `count` followed by the noun `one` if it is 1, and by `many` otherwise. The count may
+/// start with a qualifier such as "at least".
 pub(crate) fn plural(count: impl std::fmt::Display, one: &str, many: &str) -> String {
     let count = count.to_string();
-    let noun = if count == "1" { one } else { many };
+    let is_one = count.rsplit(' ').next() == Some("1");
+    let noun = if is_one { one } else { many };
     format!("{count} {noun}")
 }
 

@@ -14,6 +14,7 @@ use rm_node::internal::BEFORE_RESTART;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::subject::INTENTIONS;
 use crate::report::is_behind;
 
 /// The number of borrowing nodes, and of waiting nodes, that a server or relay queries.
@@ -263,10 +264,18 @@ impl Graph {
         !self.holders.is_empty()
     }
 
-    /// Returns the holders that block a request, and then the others, each longest hold first.
+    /// Returns the holders that block a request, and then the others, each longest hold first. In
+    /// each group, the holders of a path precede those that only hold something below it.
     pub(crate) fn holders_by_relevance(&self) -> Vec<&GraphHolder> {
         let mut holders = Vec::from_iter(&self.holders);
-        holders.sort_by_key(|it| (it.wanted_by.is_empty(), std::cmp::Reverse(it.age)));
+        holders.sort_by_key(|holder| {
+            let is_intention = INTENTIONS.contains(&holder.mode.as_str());
+            (
+                holder.wanted_by.is_empty(),
+                is_intention,
+                std::cmp::Reverse(holder.age),
+            )
+        });
         holders
     }
 

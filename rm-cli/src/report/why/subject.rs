@@ -11,7 +11,7 @@ use super::graph::Graph;
 use crate::remote::keys::{ResourceId, path_keys, resource_key, semaphore_prefix};
 
 /// The modes in which an ancestor covers no path below it.
-const INTENTIONS: [&str; 2] = ["IntentRead", "IntentWrite"];
+pub(super) const INTENTIONS: [&str; 2] = ["IntentRead", "IntentWrite"];
 
 /// The lock that a survey is about.
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! Tests of the queries about locks that only the HTTP callers of one agent use.
 
 use rm_test_support::cli::{objects, rmctl};
-use rm_test_support::process::{code, finish};
+use rm_test_support::process::{code, finish, stderr};
 use rm_test_support::wait::wait_until;
 use serde_json::{Value, json};
 
@@ -68,9 +68,11 @@ fn crowd_below_a_path_hides_no_reader_of_that_path() {
     read_many_paths(&api);
     api.hold(&json!({"name": "data", "type": "path", "mode": "read"}));
 
-    let output = server.run(&["wait", "-w0", "data/x"]);
-    assert_ne!(code(&output), Some(0), "{output:?}");
-    until_object(&api, &["why", "data/x"], |why| why["state"] == "busy");
+    wait_until("wait names the reader", || {
+        let output = server.run(&["wait", "-w0", "data/x"]);
+        assert_ne!(code(&output), Some(0), "{output:?}");
+        stderr(&output).contains("holds it in Read")
+    });
 }
 
 #[test]
