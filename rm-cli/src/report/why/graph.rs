@@ -14,11 +14,12 @@ use rm_node::internal::BEFORE_RESTART;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::subject::INTENTIONS;
 use crate::report::is_behind;
 
 /// The number of borrowing nodes, and of waiting nodes, that a server or relay queries.
 const QUERIED_NODES_MAX: usize = 64;
+/// The modes in which an ancestor covers no path below it.
+pub(super) const INTENTIONS: [&str; 2] = ["IntentRead", "IntentWrite"];
 
 /// The holders and waiting requests of one resource, and the wait-for edges between them.
 #[derive(Clone, Debug)]

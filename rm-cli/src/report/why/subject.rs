@@ -7,11 +7,8 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType as _;
 use rm_types::{PathType, SemaphoreType};
 
-use super::graph::Graph;
+use super::graph::{Graph, INTENTIONS};
 use crate::remote::keys::{ResourceId, path_keys, resource_key, semaphore_prefix};
-
-/// The modes in which an ancestor covers no path below it.
-pub(super) const INTENTIONS: [&str; 2] = ["IntentRead", "IntentWrite"];
 
 /// The lock that a survey is about.
 #[derive(Clone, Debug)]
