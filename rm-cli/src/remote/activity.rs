@@ -91,7 +91,8 @@ impl Activity {
         };
 
         // A long queue fills the answer, and hides the other contended locks.
-        if let Some(prefix) = searched.filter(|_| view.omitted > 0)
+        if let Some(prefix) = searched
+            && view.omitted > 0
             && !add_hidden_locks(server, prefix, &mut view).await?
         {
             self.doubts.push(format!(
@@ -161,7 +162,7 @@ async fn oldest_waits(
             type_id,
             type_name: lock.type_name.clone(),
             key: lock.key.clone(),
-            order: entry.order.filter(|_| entry.kind == EntryKind::Waits)?,
+            order: entry.order?,
             node: entry.node,
             via: entry.via,
             mode: entry.mode,
@@ -170,7 +171,12 @@ async fn oldest_waits(
             transaction: None,
         })
     };
-    let waits = view.entries.into_iter().filter_map(as_wait);
+    let is_request = |entry: &Entry| entry.kind == EntryKind::Waits;
+    let waits = view
+        .entries
+        .into_iter()
+        .filter(is_request)
+        .filter_map(as_wait);
     let count = ADDED_WAITS_MAX.min(lock.waiting as usize);
     Ok(waits.take(count).collect())
 }

@@ -84,7 +84,7 @@ async fn resolve_custom(
     // Even a server that is too old to list its types names those in use. The lookup may fail,
     // because an operator needs no permission to inspect locks.
     let in_use = servers.called(name).await.unwrap_or_default();
-    if let Some(resource) = in_use.iter().find(|it| it.type_name == wanted) {
+    if let Some(resource) = in_use.iter().find(|used| used.type_name == wanted) {
         return Ok(resource.type_id);
     }
 
@@ -96,7 +96,9 @@ async fn resolve_custom(
         Ok(found) => Ok(found.id),
         Err(failure) if in_use.is_empty() => Err(failure),
         Err(failure) => {
-            let choices = in_use.iter().map(|it| arguments(&it.type_name, &it.key));
+            let choices = in_use
+                .iter()
+                .map(|used| arguments(&used.type_name, &used.key));
             Err(failure.hint(suggest(choices)))
         }
     }

@@ -63,13 +63,20 @@ impl Reconnecting {
             output: self.output,
         };
         let is_direct = servers.relays.is_empty();
-        self.cluster = servers.view.clone().filter(|_| is_direct);
+        self.cluster = if is_direct {
+            servers.view.clone()
+        } else {
+            None
+        };
         Ok(self.servers.insert(servers))
     }
 
     /// Discovers the servers through the members of the last view, if it had several.
     async fn ask_former_members(&self) -> Option<Servers> {
-        let known = self.cluster.as_ref().filter(|it| it.members().len() > 1)?;
+        let known = self
+            .cluster
+            .as_ref()
+            .filter(|view| view.members().len() > 1)?;
         let members = known.members().iter();
         let addresses = Vec::from_iter(members.map(|member| member.address.to_string()));
         let servers = Servers::open(&addresses, self.output.quiet()).await.ok()?;

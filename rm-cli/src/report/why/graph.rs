@@ -363,7 +363,10 @@ fn inherit_recalls(view: &ResourceView, holders: &mut [GraphHolder], waits: &[(u
         if !wait.behind.is_empty() || holders.iter().any(is_listed) {
             continue;
         }
-        for holder in holders.iter_mut().filter(|it| !it.wanted_by.is_empty()) {
+        for holder in holders
+            .iter_mut()
+            .filter(|holder| !holder.wanted_by.is_empty())
+        {
             let recalls = recalled_through(view, &view.entries[holder.entry]);
             if wait.order.is_some_and(|order| recalls.contains(&order)) {
                 holder.wanted_by.push(index);

@@ -53,7 +53,7 @@ pub(crate) struct Section<'a> {
 /// Returns the text of each of `sections`. If they do not fit on the screen together, each but the
 /// first is reduced to its holder, unless it traces a request.
 pub(crate) fn describe(sections: &[Section<'_>]) -> Vec<String> {
-    let all_lengths = || std::iter::successors(Some(Lengths::LONGEST), |it| it.shorter());
+    let all_lengths = || std::iter::successors(Some(Lengths::LONGEST), |lengths| lengths.shorter());
     let mut texts = Vec::new();
     'search: for detailed in [sections.len(), 1] {
         for lengths in all_lengths() {
