@@ -49,7 +49,7 @@ pub const ADDRESS_BYTES_MAX: usize = 255;
 pub struct RootId {
     /// The node.
     pub node: NodeId,
-    /// The registration number, which the cluster coordinator never reuses.
+    /// The registration number, which the cluster coordinator reuses only after it has lost its data.
     pub reg: u64,
 }
 

@@ -52,9 +52,9 @@
 //!
 //! An empty store starts with an epoch equal to the number of minutes since 2020. If the stored
 //! view does not descend from the last view that a node remembers, the node resets the cluster (see
-//! `recovery.rs`). A process only accepts a registration number that is higher than all its earlier
-//! ones ([`Refusal::WentBack`]), because its peers could otherwise confuse two registrations. It
-//! registers repeatedly until the number is high enough, which takes seconds in a young cluster.
+//! `recovery.rs`). The store's revisions then start again, so a registration number can be lower
+//! than an earlier one. A process rejects only a number that it has had before
+//! ([`Refusal::WentBack`]), because its peers could confuse the two registrations.
 
 mod cold_start;
 mod confirmation;
@@ -73,7 +73,7 @@ mod store;
 mod tests;
 
 use core::time::Duration;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::lease::{GUARD, LeaseTerms};
 use crate::time::Time;
@@ -184,8 +184,8 @@ pub struct Coordination {
     has_news: bool,
     phase: MembershipPhase,
     is_connected: bool,
-    /// The highest registration number that this node has had so far.
-    last_reg: u64,
+    /// The latest registration numbers that this process has had, oldest first.
+    own_regs: VecDeque<u64>,
     liveness: Liveness,
     /// The revision of the latest snapshot read from the cluster coordinator.
     revision: u64,
@@ -230,7 +230,7 @@ impl Coordination {
             has_news: false,
             phase: MembershipPhase::Out { register_at: now },
             is_connected: false,
-            last_reg: 0,
+            own_regs: VecDeque::new(),
             liveness: Liveness::default(),
             revision: 0,
             stored: None,

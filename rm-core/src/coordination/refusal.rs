@@ -24,12 +24,10 @@ pub enum Refusal {
         /// The lease stored in the cluster's view.
         cluster: Duration,
     },
-    /// The cluster coordinator assigned a registration number that is not higher than an earlier
-    /// one.
+    /// The cluster coordinator assigned a registration number that this process has had before.
     #[error(
-        "{LOST_PAST}: it gave this node the registration {got} after the earlier \
-         registration {had}; the node rejoins automatically once the numbers are higher, or \
-         immediately if you restart it"
+        "{LOST_PAST}: it gave this node the registration {got} a second time; the node \
+         registers again automatically"
     )]
     WentBack {
         /// The earlier registration number.

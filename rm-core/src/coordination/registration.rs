@@ -10,6 +10,10 @@ use super::refusal::Refusal;
 use super::store::{Answer, Change, Compare, Key, RecordKey, RecordState, Transaction};
 use super::{Beat, Command, Coordination, DEAD_MAX, MembershipPhase, Registration};
 
+/// Maximum number of its own registrations that a process remembers. It can get an older number
+/// again, as a restarted process can.
+const OWN_REGS_MAX: usize = 256;
+
 impl Coordination {
     pub(super) fn register(&mut self) -> Command {
         self.attempt = self.attempt.saturating_add(1);
@@ -38,8 +42,9 @@ impl Coordination {
             return;
         };
 
-        if reg <= self.last_reg {
-            let had = self.last_reg;
+        // Peers only compare registrations for equality. Waiting for a higher number would keep the
+        // node out until a new store has caught up with the lost one.
+        if let Some(&had) = self.own_regs.iter().find(|&&had| had == reg) {
             self.refusal = Some(Refusal::WentBack { had, got: reg });
             self.useless = Some(self.key());
             let register_at = now.after(self.retry());
@@ -50,7 +55,11 @@ impl Coordination {
         if let Some(Refusal::WentBack { .. }) = self.refusal {
             self.refusal = None;
         }
-        self.last_reg = reg;
+        if self.own_regs.len() == OWN_REGS_MAX {
+            self.own_regs.pop_front();
+        }
+        self.own_regs.push_back(reg);
+
         self.phase = MembershipPhase::In(Registration {
             reg,
             is_member: false,

@@ -327,7 +327,7 @@ fn unconfirmed_registration_never_joins() {
 }
 
 #[test]
-fn emptied_store_gets_higher_epoch_and_nodes_rejoin_with_higher_registrations() {
+fn emptied_store_gets_higher_epoch_and_nodes_rejoin_with_other_registrations() {
     let mut room = Room::of(&["a", "b"]);
     let before = room.store.view().epoch();
     room.store.0 = Snapshot::default();

@@ -142,6 +142,17 @@ fn members_wait_out_old_leases_after_the_coordinator_is_restored_from_a_backup()
     lose_data(Loss::Restored);
 }
 
+#[test]
+fn members_with_high_registration_numbers_rejoin_after_data_loss() {
+    for loss in [Loss::Emptied, Loss::FoundedByNewNode] {
+        simulate(SEEDS / 6, |world| {
+            world.start_in_any_order()?;
+            world.age_coordinator()?;
+            world.lose_data(loss)
+        });
+    }
+}
+
 fn with_promises(count: u64, mut scenario: impl FnMut(&mut World) -> Result<(), String>) {
     for seed in seeds_up_to(count) {
         if let Err(what) = World::with_promises(seed).and_then(|mut it| scenario(&mut it)) {
@@ -259,9 +270,14 @@ fn promises_of_a_dead_member_count_from_the_proof_of_its_death() {
 
 #[test]
 fn promises_prevent_a_second_cluster_on_an_empty_coordinator() {
-    with_promises(24, |world| match world.splits_after_data_loss(true)? {
+    let never_splits = |world: &mut World| match world.splits_after_data_loss(true)? {
         true => Err("two clusters are running".into()),
         false => Ok(()),
+    };
+    with_promises(24, never_splits);
+    with_promises(24, |world| {
+        world.age_coordinator()?;
+        never_splits(world)
     });
 }
 

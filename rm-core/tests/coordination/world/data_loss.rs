@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::coordination::Coordination;
+use rm_core::coordination::{Coordination, Transaction};
 use rm_core::time::Time;
 use rm_core::view::{RootId, Silence, SurveyVerdict, View};
 
@@ -54,6 +54,26 @@ fn is_followed(known: &View, view: &View) -> bool {
 }
 
 impl World {
+    /// Gives the coordinator more revisions than its successor reaches in a run, and restarts the
+    /// nodes in turn, so that their registration numbers are that high.
+    pub(crate) fn age_coordinator(&mut self) -> Result<(), String> {
+        let unrelated = Transaction {
+            compares: Vec::new(),
+            changes: Vec::new(),
+        };
+        for _ in 0..100_000 {
+            let _ = self.coordinator.store_mut().commit(&unrelated);
+        }
+
+        for index in 0..self.nodes.len() {
+            self.coordinator.forget(index);
+            self.start(index);
+            self.prove_death(index);
+            self.heal_with_operator()?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn lose_data(&mut self, loss: Loss) -> Result<(), String> {
         self.go_on(self.now.after(2 * M), &[])?;
         let backup = self.coordinator.store().clone();

@@ -14,9 +14,11 @@ use rm_net::etcd::EtcdConfig;
 use rm_net::testing::Etcd;
 use rm_net::{Client, Node, StartError};
 use rm_rwlock::OwnedWriteGuard;
+use rm_test_support::cli::http;
 use rm_test_support::net::{POLL_INTERVAL, connect, now, until, within};
 
 use super::incarnation::NodeIncarnation;
+use super::trio::{NAMES, Trio};
 use super::{LEASE, granted, next, write};
 
 /// The lease that members grant after etcd has lost its data. It is shorter than [`LEASE`], but the
@@ -155,6 +157,32 @@ async fn a_new_member_grants_nothing_until_its_directory_records_the_cluster() {
     assert!(early.is_err(), "granted without a record");
     fs::remove_dir(blocker).expect("removed");
     assert!(within("the lock is granted", lock.write()).await.is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_with_high_registration_numbers_rejoin_an_empty_etcd() {
+    let Some(mut trio) = Trio::empty(LEASE) else {
+        return;
+    };
+
+    // The members alone cannot give an empty etcd that many revisions before the test times out.
+    let (address, put) = (trio.etcd.endpoint(), r#"{"key": "aw==", "value": "dg=="}"#);
+    for _ in 0..2_000 {
+        let is_stored = || http::request(&address, "POST", "/v3/kv/put", "", put).status == 200;
+        until("etcd stores a key", is_stored).await;
+    }
+
+    for name in NAMES {
+        trio.join(name).await;
+    }
+    trio.until_members().await;
+    let old_epoch = trio.epoch();
+
+    trio.etcd.kill();
+    trio.etcd.wipe();
+    trio.etcd.start_again();
+    until("the cluster is reset", || trio.epoch() > old_epoch).await;
+    trio.until_members().await;
 }
 
 mod timed {
