@@ -49,6 +49,21 @@ fn wait_and_watch_survive_a_restart() {
 }
 
 #[test]
+fn doctor_fails_behind_an_agent_whose_server_has_died_within_the_lease() {
+    let server = Daemon::start();
+    let agent = Agent::of(&server);
+    assert_eq!(code(&agent.run(&["lock", "x", "--", "true"])), Some(0));
+    drop(server);
+
+    let output = wait_until("the doctor fails", || {
+        let output = agent.run(&["doctor", "--watch", "0"]);
+        (code(&output) == Some(1)).then_some(output)
+    });
+    let report = stdout(&output);
+    assert!(report.contains("has no connection to"), "{report}");
+}
+
+#[test]
 fn doctor_fails_behind_an_agent_whose_server_grants_nothing() {
     let server = Daemon::start_with(&["--wait-if-empty", "--lease", LEASE]);
     let agent = Agent::of(&server);

@@ -214,7 +214,7 @@ fn coordinator(address: &str, members: &MembersView) -> Vec<Finding> {
             error => error.into(),
         };
         let advice = if members.role == NodeRole::Relay {
-            "run 'rmctl doctor' against its creditor; a relay grants no locks until it reconnects"
+            "run 'rmctl doctor' against its creditor; a relay borrows no locks until it reconnects"
         } else {
             "fix the coordinator: without it no member can be replaced, and no locks are \
              granted once memberships expire, unless member promises extend them"

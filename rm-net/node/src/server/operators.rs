@@ -18,6 +18,7 @@ use super::{SESSIONS_MAX, Server};
 use crate::context::NodeContext;
 use crate::context::warning_kind::REFUSED;
 use crate::error::ConnectError;
+use crate::peer::Peer;
 use crate::sys::clock::{BootClock, CLOCK_NAME, COUNTS_SUSPEND, stamp_now};
 use crate::sys::os::process::{files_max, open_files};
 
@@ -118,6 +119,17 @@ impl Server {
             members.standing = NodeState::Suspended;
             let refusal = refusals.iter().min_by_key(|error| error.may_pass());
             members.coordinator.last_error = refusal.map(ToString::to_string).unwrap_or_default();
+            return;
+        }
+
+        // The lease outlasts the connection, so cached credit is still lent for a while.
+        let sessions = self.context.peers.all();
+        let is_upstream_link = |peer: &Arc<Peer>| !peer.is_creditor() && peer.is_connected();
+        if !sessions.iter().any(is_upstream_link) {
+            members.coordinator.last_error = format!(
+                "this relay has no connection to {}, and grants only cached locks",
+                members.creditor
+            );
         }
     }
 
