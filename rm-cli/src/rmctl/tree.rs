@@ -23,6 +23,7 @@ use crate::io::output::{self, Output, escape_text};
 use crate::remote::pages::Pages;
 use crate::remote::servers::{Scope, Servers};
 use crate::report::incarnation;
+use crate::report::why::survey::omission;
 
 /// One line of `tree` output.
 #[derive(JsonSchema, Serialize)]
@@ -71,14 +72,23 @@ pub(crate) async fn run(
     let (found, more) = find(&mut servers, &prefix, args.limit as usize).await?;
 
     let mut branches = Branches::new();
+    let mut crowded = Vec::new();
     for (server, summary) in found {
         branches.entry(vec![(server.clone(), None)]).or_default();
         if let Some(view) = servers.show(summary.type_id, &summary.key).await? {
             add(&mut branches, &server, &view);
+            if view.omitted > 0 {
+                crowded.push(view.key);
+            }
         }
     }
 
-    let doubts = servers.doubts_since(doubts, Scope::Any).await;
+    // Every JSON line repeats the doubts, so one doubt covers all crowded locks.
+    let mut doubts = servers.doubts_since(doubts, Scope::Any).await;
+    if let [first, others @ ..] = &crowded[..] {
+        doubts.push(omission(first, others.len()));
+    }
+
     let unmatched = branches.is_empty().then_some(&prefix[..]);
     let doubts = conclude(&mut servers, unmatched, doubts, output).await?;
     servers.close().await;

@@ -149,7 +149,7 @@ impl WatchedResource {
             state: match resource.verdict {
                 Verdict::Free(_) => "free",
                 _ if !graph.waits.is_empty() => "wanted",
-                _ if graph.is_held() => "held",
+                _ if resource.is_held => "held",
                 Verdict::Busy | Verdict::Unknown(_) => "unknown",
             },
             holders,

@@ -11,7 +11,7 @@ use rm_types::PathType;
 use super::graph::{Graph, GraphHolder, GraphWait};
 use super::subject::{Spelling, Subject};
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, readable};
+use crate::io::output::{Output, plural, readable};
 use crate::remote::keys::ResourceId;
 use crate::remote::servers::{Reach, Scope, Servers};
 use crate::report::is_behind;
@@ -51,6 +51,9 @@ pub(crate) struct Surveyed {
     pub(crate) view: Option<ResourceView>,
     pub(crate) graph: Graph,
     pub(crate) verdict: Verdict,
+    /// Whether the resource has a holder or a possible holder. The holders of an ancestor count
+    /// only if they can cover the path.
+    pub(crate) is_held: bool,
 }
 
 /// A predicate that returns `false` for a resource that the caller must not see.
@@ -144,7 +147,7 @@ impl Survey {
 
     /// Returns `true` if one of the resources has a holder or a possible holder.
     pub(crate) fn is_held(&self) -> bool {
-        self.resources.iter().any(|it| it.graph.is_held())
+        self.resources.iter().any(|resource| resource.is_held)
     }
 
     /// Fails if the state is unknown, and no later survey can show that the lock is free.
@@ -176,6 +179,7 @@ impl Survey {
             view: None,
             graph,
             verdict,
+            is_held: false,
         }
     }
 
@@ -275,13 +279,19 @@ impl Survey {
                 ..Graph::new(view.clone())
             };
             let verdict = judge(subject, &graph, &compatible);
-            if subject.is_ancestor(&resource) && matches!(verdict, Verdict::Busy) {
+            let is_ancestor = subject.is_ancestor(&resource);
+            if is_ancestor && matches!(verdict, Verdict::Busy) {
                 self.notes.push(describe_cover(&subject.name, &graph.key));
             }
+
+            // An incomplete ancestor is relevant even if its known holders are all on other paths.
+            let can_cover = |holder: &GraphHolder| !holder.holds_one_of(&compatible);
+            let is_held = graph.is_held() && (!is_ancestor || graph.holders.iter().any(can_cover));
             self.resources.push(Surveyed {
                 view: Some(view),
                 graph,
                 verdict,
+                is_held,
             });
         }
 
@@ -370,11 +380,19 @@ fn unless_incomplete(graph: &Graph) -> Verdict {
         return Verdict::Unknown(graph.doubts.clone());
     }
     if graph.omitted > 0 {
-        let name = readable(graph.key.as_bytes());
-        let doubt = format!("not all nodes that use or cache '{name}' could be listed");
-        return Verdict::Unknown(vec![doubt]);
+        return Verdict::Unknown(vec![omission(&graph.key, 0)]);
     }
     Verdict::Free(Free(()))
+}
+
+/// Returns the doubt about answers that omit entries of `key`, and of `others` more locks.
+pub(crate) fn omission(key: &ResourceKey, others: usize) -> String {
+    let name = readable(key.as_bytes());
+    let others = match others {
+        0 => String::new(),
+        _ => format!(" and {}", plural(others, "other lock", "other locks")),
+    };
+    format!("not all nodes that use or cache '{name}'{others} could be listed")
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Tests of the queries about locks that only the HTTP callers of one agent use.
 
 use rm_test_support::cli::{objects, rmctl};
-use rm_test_support::process::{code, finish, stderr};
+use rm_test_support::process::{Running, code, finish, stderr};
 use rm_test_support::wait::wait_until;
 use serde_json::{Value, json};
 
@@ -63,6 +63,20 @@ fn crowd_of_readers_hides_no_waiting_writer() {
 }
 
 #[test]
+fn tree_has_a_doubt_if_a_crowd_does_not_fit_in_an_answer() {
+    let (server, api, _dir) = start(&[]);
+    let doubts = || objects(&server.run(&["--json", "tree"]))[0]["doubts"].clone();
+    api.hold(&json!({"name": "a", "mode": "read"}));
+    assert_eq!(doubts(), json!([]));
+
+    for number in 0..300 {
+        api.hold(&json!({"name": "a", "mode": "read", "label": number.to_string()}));
+    }
+    let doubt = "not all nodes that use or cache 'a' could be listed";
+    assert_eq!(doubts(), json!([doubt]));
+}
+
+#[test]
 fn crowd_below_a_path_hides_no_reader_of_that_path() {
     let (server, api, _dir) = start(&[]);
     read_many_paths(&api);
@@ -73,6 +87,22 @@ fn crowd_below_a_path_hides_no_reader_of_that_path() {
         assert_ne!(code(&output), Some(0), "{output:?}");
         stderr(&output).contains("holds it in Read")
     });
+}
+
+#[test]
+fn crowd_below_a_cached_path_does_not_make_its_other_children_held() {
+    let (server, api, _dir) = start(&[]);
+    read_many_paths(&api);
+
+    // The agent keeps a lock that has been used twice.
+    for _ in 0..2 {
+        let (hold, _) = api.hold(&json!({"name": "data", "type": "path", "mode": "read"}));
+        assert_eq!(api.delete(&hold), 204);
+    }
+
+    let watch = Running::start(server.rmctl(&["--json", "watch", "data/x"]));
+    let line: Value = serde_json::from_str(&watch.lines.next().unwrap()).unwrap();
+    assert_ne!(line["state"], "held");
 }
 
 #[test]
