@@ -58,7 +58,9 @@ Columns:
 To see the details of one lock, use 'rmctl show'.";
 
 #[derive(Args, Debug)]
-#[command(after_help = "The command exits with 75 after 30 s without a server.")]
+#[command(
+    after_help = "The command exits with 75 if no server is available at the start, or later for 30 s."
+)]
 pub(crate) struct WatchArgs {
     /// Polling interval. Changes that are undone between two polls are not shown
     #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = parse_interval)]
@@ -116,7 +118,8 @@ pub(crate) struct WaitArgs {
 const WAIT_HELP: &str = "\
 The command exits when a poll finds that the lock has no holders and no waiters.
 Another client may acquire the lock immediately afterwards. To run a command
-under mutual exclusion, use 'rmctl lock'.
+under mutual exclusion, use 'rmctl lock'. An unresponsive server can delay the
+exit by a few seconds beyond --wait.
 
 Exit status:
   0   the lock is free

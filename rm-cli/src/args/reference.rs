@@ -115,7 +115,8 @@ fn start_page(introduction: &str) -> String {
 /// Appends the sections for a command and its subcommands. `path` is the command as users type it.
 fn write_command(page: &mut String, path: &str, command: &Command) {
     let about = command.get_long_about().or(command.get_about());
-    let about = sentence(&about.map(ToString::to_string).unwrap_or_default());
+    let about = about.map(ToString::to_string).unwrap_or_default();
+    let about = Vec::from_iter(about.split("\n\n").map(sentence)).join(" ");
     let usage = command.clone().render_usage().to_string();
     let _ = writeln!(page, "\n### `{path}`\n\n{about}\n\n```text\n{usage}\n```");
     write_arguments(page, command, path == "rmd");

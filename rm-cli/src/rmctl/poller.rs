@@ -1,7 +1,7 @@
 //! Surveys one lock repeatedly, for commands that wait for a change.
 //!
-//! After the first answer, an outage only makes the state unknown, so that a command survives a
-//! restart. A poll fails once the outage has lasted for [`OUTAGE_MAX`].
+//! After the first connection, an outage only makes the state unknown, so that a command survives
+//! a restart. A poll fails once the outage has lasted for [`OUTAGE_MAX`].
 
 use std::time::{Duration, Instant};
 
@@ -31,6 +31,8 @@ pub(crate) struct ChangePoller {
 #[derive(Clone, Copy, Debug)]
 enum Contact {
     Never,
+    /// The servers have been discovered, but no survey has completed.
+    Discovered,
     Established,
     LostSince(Instant),
 }
@@ -64,8 +66,9 @@ impl ChangePoller {
         };
 
         let since = match self.contact {
-            Contact::Never if survey.is_none() => return Err(failure),
-            Contact::Never | Contact::Established => Instant::now(),
+            Contact::Never => return Err(failure),
+            Contact::Discovered if failure.exit != Exit::UNAVAILABLE => return Err(failure),
+            Contact::Discovered | Contact::Established => Instant::now(),
             Contact::LostSince(since) => since,
         };
         self.contact = Contact::LostSince(since);
@@ -81,6 +84,10 @@ impl ChangePoller {
     /// Returns a survey, and the failure if a relay's creditor is unavailable.
     async fn ask(&mut self) -> Result<(Survey, Option<Failure>), Failure> {
         let servers = self.connections.servers().await?;
+        if let Contact::Never = self.contact {
+            self.contact = Contact::Discovered;
+        }
+
         if let Some(expected) = &self.expected {
             types::require_same(servers, expected).await?;
         }

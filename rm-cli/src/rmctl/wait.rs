@@ -5,7 +5,7 @@
 //!
 //! The JSON output is one [`FreeLine`]. Its format is stable.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rm_core::modes::TypeDescription;
 use rm_core::resource::ResourceType as _;
@@ -15,7 +15,7 @@ use rm_rwlock::LockMode;
 use rm_types::PathType;
 use schemars::JsonSchema;
 use serde::Serialize;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout_at};
 
 use super::lock::selection::Selection;
 use super::poller::ChangePoller;
@@ -28,6 +28,9 @@ use crate::remote::wait_limit::CommandWait;
 use crate::report::why::render;
 use crate::report::why::subject::{Compatible, Conflicts, Subject};
 use crate::report::why::survey::{Survey, Surveyed, Verdict};
+
+/// The time by which a poll may exceed `--wait`.
+const OVERTIME: Duration = Duration::from_secs(2);
 
 /// The output of `wait`.
 #[derive(JsonSchema, Serialize)]
@@ -75,10 +78,22 @@ async fn until_free(
     args: &WaitArgs,
     limit: CommandWait,
 ) -> Result<Survey, Failure> {
+    // The first poll always completes, because a limit of zero asks for one answer.
+    let mut deadline = None;
     loop {
-        let survey = match poller.poll().await {
-            Err(failure) if limit.should_retry(&failure).await => continue,
-            polled => polled?,
+        let polled = match deadline {
+            Some(deadline) => timeout_at(deadline, poller.poll()).await,
+            None => Ok(poller.poll().await),
+        };
+        deadline = deadline.or_else(|| last_deadline(limit));
+
+        let survey = match polled {
+            Ok(Err(failure)) if limit.should_retry(&failure).await => continue,
+            Ok(polled) => polled?,
+            Err(_) => {
+                let failure = Failure::new(Exit::UNAVAILABLE, "a server did not answer in time");
+                Survey::failed(&args.name, failure)
+            }
         };
         if let Verdict::Free(_) = survey.verdict() {
             return Ok(survey);
@@ -91,6 +106,11 @@ async fn until_free(
         }
         sleep(left.map_or(args.interval, |left| left.min(args.interval))).await;
     }
+}
+
+/// Returns the time at which an unanswered poll is abandoned, if the wait is limited.
+fn last_deadline(limit: CommandWait) -> Option<tokio::time::Instant> {
+    tokio::time::Instant::now().checked_add(limit.left()?.saturating_add(OVERTIME))
 }
 
 /// Returns the lock that the flags select, and the first endpoint's description of its type if the
@@ -152,7 +172,7 @@ fn not_free_error(resource: &Surveyed, args: &WaitArgs) -> Failure {
     let error = format!("'{name}' was not free within {}: {by}", duration(most));
     if let Verdict::Unknown(_) = resource.verdict {
         return Failure::new(Exit::UNAVAILABLE, error)
-            .hint("the lock has no known holder; try again later");
+            .hint("no conflicting holder is known; try again later");
     }
     Failure::new(Exit(args.conflict_exit_code), error).hint(format!(
         "run 'rmctl why {}' to see what blocks it",
