@@ -26,8 +26,9 @@
 //!
 //! # Statics
 //!
-//! A static keeps its value between executions, so reset it at the start of the scenario. Models
-//! that share a static of these types run one at a time.
+//! A static keeps its value between executions, so reset it at the start of the scenario. The
+//! poison of an earlier execution is cleared. Models that share a static of these types run one at
+//! a time.
 
 use core::fmt;
 use core::ops::{Deref, DerefMut};
@@ -154,6 +155,14 @@ macro_rules! guard {
             #[track_caller]
             fn begin(lock: &'a $Lock<T>) -> Self {
                 let call = LockCall::begin(&lock.last_user, $is_shared);
+
+                // Resetting a static does not clear the poison of an earlier execution.
+                if lock.inner.is_poisoned()
+                    && let Some((execution, call)) = Execution::current().zip(call)
+                    && !execution.has_panicked_under(call)
+                {
+                    lock.inner.clear_poison();
+                }
                 Self { lock: &lock.inner, inner: None, call }
             }
 

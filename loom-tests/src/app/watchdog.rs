@@ -18,7 +18,8 @@ const SILENT_INTERVALS_MAX: u32 = 6;
 const BLOCKED: &str = "a task blocks its thread, which all tasks of a model share; either another \
     task has paused under a guard that the model cannot see, such as one of `std`, parking_lot or \
     dashmap, or a loop never yields; replace that lock with one of `rm_loom::app::steps`, or drop \
-    its guard before each `.await`, access to `Shared` data and use of `steps`";
+    its guard before each `.await`, access to `Shared` data and use of `steps`; the closures of \
+    `OnceLock::get_or_init` and `watch::Sender::send_modify` also run under such a guard";
 
 // Relaxed ordering suffices because the counters guard no data.
 #[derive(Debug, Default)]

@@ -36,6 +36,25 @@ fn race_in_the_first_use_is_found_after_a_reset() {
     });
 }
 
+#[test]
+fn poison_of_a_failed_execution_hides_no_race_and_fails_no_later_model() {
+    static COUNT: Mutex<u8> = Mutex::new(0);
+    assert_fails("lost update", |world| {
+        *COUNT.lock().unwrap() = 0;
+        pair::<()>(async |_, _, _| {
+            let read = *COUNT.lock().unwrap();
+            let mut count = COUNT.lock().unwrap();
+            assert_eq!(*count, read, "lost update");
+            *count += 1;
+        })(world);
+    });
+
+    Model::new().check(|world| {
+        *COUNT.lock().unwrap() = 0;
+        pair::<()>(async |_, _, _| *COUNT.lock().unwrap() += 1)(world);
+    });
+}
+
 /// The point in a model's first execution at which it waits for the other model.
 #[derive(Clone)]
 struct Meeting {

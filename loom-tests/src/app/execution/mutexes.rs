@@ -12,6 +12,7 @@
 
 use core::cell::{Cell, RefCell};
 use core::time::Duration;
+use std::collections::BTreeSet;
 use std::io::{Write as _, stderr};
 use std::thread::{panicking, sleep};
 use std::time::Instant;
@@ -36,6 +37,8 @@ pub(super) struct Mutexes {
     operations: Cell<u64>,
     held: RefCell<Vec<LockCall>>,
     awaited: RefCell<Vec<LockCall>>,
+    /// The addresses of the locks whose guards were dropped during a panic.
+    unwound: RefCell<BTreeSet<usize>>,
     /// The state of the code that helps the running task, if any.
     pub(super) helper: Cell<Option<Helper>>,
 }
@@ -264,12 +267,20 @@ impl Execution {
     pub(in crate::app) fn on_unlock(&self, call: LockCall) {
         let hold = remove(&self.mutexes.held, call);
         self.record_lock(hold.map_or("fails to acquire", |_| "releases"), call);
+        if panicking() {
+            self.mutexes.unwound.borrow_mut().insert(call.address);
+        }
 
         // A helper must regain control, even where the task would take no step.
         match self.mutexes.helper.get().and(call.task) {
             Some(task) if !self.is_unwinding() => self.switch(task),
             Some(_) | None => self.memory_step(),
         }
+    }
+
+    /// Returns `true` if a panic of this execution has dropped a guard of the lock of `call`.
+    pub(in crate::app) fn has_panicked_under(&self, call: LockCall) -> bool {
+        self.mutexes.unwound.borrow().contains(&call.address)
     }
 
     /// Returns `true` if the running task unwinds, as opposed to its helper.
