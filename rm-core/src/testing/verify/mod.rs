@@ -174,7 +174,10 @@ impl<C: Credit> Samples<C> {
             if Opaque::of(ask) == Opaque::of(&C::empty()) {
                 Some(format!("{ask:?} asks for nothing"))
             } else if !capital.covers(ask) {
-                Some(format!("{ask:?} is more than the capital, {capital:?}"))
+                Some(format!(
+                    "{ask:?} is more than the capital, {capital:?}, according to `covers`, which \
+                     calls `less` and `is_empty` by default: correct the sample or those methods"
+                ))
             } else {
                 None
             }
