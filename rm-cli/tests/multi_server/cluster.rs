@@ -9,8 +9,8 @@ use rm_core::resource::ResourceType as _;
 use rm_net::testing::Etcd;
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::cluster::{DaemonCluster, start_member, until_members};
-use rm_test_support::cli::{Daemon, objects, rmctl};
-use rm_test_support::process::{Running, code, finish, stderr, stdout};
+use rm_test_support::cli::{Daemon, RMD, objects, rmctl};
+use rm_test_support::process::{Running, code, finish, program, stderr, stdout};
 use rm_test_support::wait::wait_until;
 use rm_types::PathType;
 use rustix::process::Signal;
@@ -194,6 +194,22 @@ fn doctor_reports_unavailable_coordinator() {
     let output =
         cluster.servers[0].until_output(&doctor, |output| objects(output).iter().any(is_outage));
     assert_eq!(code(&output), Some(1));
+}
+
+#[test]
+fn member_with_a_reserved_name_is_told_to_choose_another() {
+    let Some(etcd) = Etcd::start() else {
+        return;
+    };
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut command = program(&RMD);
+    command.env_remove("RUST_LOG").current_dir(dir.path());
+    command.args(["--listen=127.0.0.1:0", "--data-dir=data"]);
+    command.arg(format!("--coordinator=etcd={}", etcd.endpoint()));
+    command.arg("--name=operator@a");
+
+    let member = Running::start(command);
+    assert!(member.errors.find("choose another --name").is_some());
 }
 
 #[test]

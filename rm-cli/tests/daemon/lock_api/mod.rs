@@ -11,8 +11,9 @@ mod queries;
 
 use std::time::{Duration, Instant};
 
-use rm_test_support::cli::{Daemon, http, rmd};
-use rm_test_support::process::{Running, code, finish, stderr};
+use rm_test_support::cli::{Daemon, LONG_LEASE, http, rmd, rmd_at};
+use rm_test_support::process::{Listening, Running, code, finish, stderr};
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -171,6 +172,32 @@ fn revoked_lock_is_kept_until_its_caller_releases_it() {
     assert_eq!(waiting.1["state"], "waiting");
     assert_eq!(api.delete(&hold), 410);
     assert_eq!(api.await_decision(&reader, waiting).1["state"], "held");
+}
+
+#[test]
+fn refused_claim_is_not_reported_as_a_forced_release() {
+    let (server_dir, agent_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let address = format!("unix:{}", server_dir.path().join("rmd.sock").display());
+    let start_server = |actions: &str| {
+        let rules = server_dir.path().join("rules.toml");
+        std::fs::write(&rules, format!("[[allow]]\nwho = ['*']\nwhat = {actions}")).unwrap();
+        let mut command = rmd_at(&address, &server_dir.path().join("data"));
+        command.args(["--lease", LONG_LEASE, "--rules"]).arg(rules);
+        Listening::start(&mut command).expect("rmd starts")
+    };
+    let first = start_server("['write']");
+    let api = Api::at(&[], &address, &agent_dir, &["--name", "agent"]);
+    let (hold, _) = api.hold(&json!({"name": "a"}));
+
+    // The next server admits the agent, but refuses its claim of a write lock.
+    drop(first);
+    let _second = start_server("['read']");
+    let answer = wait_until("the hold is lost", || {
+        let (status, answer) = api.renew(&hold, "held");
+        (status != 200).then_some(answer)
+    });
+    let reason = answer["reason"].as_str().unwrap();
+    assert!(reason.starts_with("the resource's new server"), "{reason}");
 }
 
 #[test]
