@@ -62,8 +62,8 @@ impl Client {
     ///
     /// Closing takes at most one second unless credit or values remain to be returned. In that case
     /// it continues while the server makes progress, for up to one minute. If the connection is
-    /// broken, the client waits up to half the lease (7.5 s by default) to reconnect or for another
-    /// cluster member to take over. The wait for a dead member ends with its eviction.
+    /// broken, the client waits up to half the server's lease (7.5 s by default) to reconnect or
+    /// for another cluster member to take over. The wait for a dead member ends with its eviction.
     pub async fn close(&self) {
         let sessions = match &self.backend {
             ClientBackend::Network(sessions) => sessions,

@@ -281,11 +281,11 @@ impl ClusterSessions {
     }
 
     /// Waits until every creditor has received this node's claims (reports of the credit that it
-    /// holds). Waits for at most half the lease or [`SETTLE_MIN`], whichever is longer. Cancel
-    /// safe.
+    /// holds). Waits for at most half the server's lease or [`SETTLE_MIN`], whichever is longer.
+    /// Cancel safe.
     ///
     /// If a client exits without sending its claims while a server is down or has just joined, all
-    /// other clients must wait until the exited client's lease expires.
+    /// other clients must wait for the server's full lease, even if this client's lease is shorter.
     pub(crate) async fn settle(&self) {
         // A view that replaces every member ends all sessions before the new ones exist.
         while !self.context.has_session() && self.is_dialing_new_member() {
