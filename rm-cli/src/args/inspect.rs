@@ -59,7 +59,7 @@ To see the details of one lock, use 'rmctl show'.";
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The command exits with 75 if no server is available at the start, or later for 30 s."
+    after_help = "The command exits with 75 if no server answers at the start, or later for 30 s."
 )]
 pub(crate) struct WatchArgs {
     /// Polling interval. Changes that are undone between two polls are not shown
