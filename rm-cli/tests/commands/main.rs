@@ -13,6 +13,7 @@ mod other_services;
 mod outages;
 mod permits;
 mod pile_ups;
+mod polls;
 #[cfg(feature = "objects")]
 mod recipes;
 mod release;
