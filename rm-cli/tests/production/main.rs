@@ -159,11 +159,15 @@ fn crashed_etcd_is_restarted(site: &SimulatedSite) {
 }
 
 fn stopped_etcd_raises_its_alert(site: &SimulatedSite) {
+    let warning = "etcd runs without its server";
     site.run("ssh root@n3.example.org systemctl stop etcd");
-    site.fail(
-        "~/locks/deploy web2.example.org",
-        "etcd runs without its server",
-    );
+
+    // The members check etcd only every ten seconds.
+    wait_at_most(TIMEOUT, "the doctor reports the lost server", || {
+        let report = site.run(". ~/locks/admin/env; rmctl doctor 2>&1 || true");
+        report.contains(warning)
+    });
+    site.fail("~/locks/deploy web2.example.org", warning);
     site.wait_for_metric(
         r#"count(ALERTS{alertname="RmdEtcdDown",alertstate="firing"})"#,
         1,
