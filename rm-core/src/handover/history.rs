@@ -319,8 +319,8 @@ impl History {
         })
     }
 
-    /// Returns the one member that has left since the previous view. Returns `None` unless every
-    /// other member of the previous view was active in that view and has sent its report.
+    /// Returns the one member that has left since the previous view. Returns `None` unless that
+    /// view had a root, and every other member was active in that view and has sent its report.
     pub(crate) fn only_gone(&self, others: &[ReportedHistory]) -> Option<RootId> {
         let current = self.view()?;
         let own = self.past.iter();
@@ -340,6 +340,9 @@ impl History {
         if previous.epoch() + 1 != current.epoch() {
             return None;
         }
+
+        // A view without a root restores no ledger, so its borrower lists omit the existing loans.
+        roots(previous).next()?;
 
         let was_active = |id: RootId| {
             adoptions.clone().any(|(member, view, is_active)| {

@@ -5,7 +5,7 @@
 use rm_core::testing::failover::Extra::{
     self, BrokenLinks, CleanStops, ClosingClients, IdleLeases, LateRenewals, ManyCallers,
     MissedReleases, MixedTypes, NarrowLinks, OrderlyChanges, Relays, ReleasedMember,
-    RepeatedFailovers, ReusedAddresses, ShortLeases, ShortLivedClients, SlowHandovers,
+    RepeatedFailovers, ReusedAddresses, ShortHolds, ShortLeases, ShortLivedClients, SlowHandovers,
     UnlimitedRenewals,
 };
 use rm_core::testing::failover::Kind;
@@ -108,4 +108,27 @@ fn a_want_from_before_a_move_away_and_back_does_not_defeat_the_claim() {
     let scenario = Scenario::new(Kind::Visits, &extras, 301_419).of(Type::ByteRange);
     let sum = sum_of([scenario].into_iter(), "away_and_back");
     assert!(sum.carried > 0);
+}
+
+#[test]
+fn a_session_is_not_abandoned_while_the_claim_of_a_held_lock_waits_for_it() {
+    let extras = [
+        IdleLeases,
+        MissedReleases,
+        NarrowLinks,
+        ShortLeases,
+        ShortLivedClients,
+        ShortHolds,
+    ];
+    let scenario = Scenario::new(Kind::Standalone, &extras, 866_126_256).of(Type::Semaphore);
+    let sum = sum_of([scenario].into_iter(), "is_not_abandoned");
+    assert!(sum.claimed > 0);
+}
+
+#[test]
+fn a_borrower_list_from_a_view_without_roots_frees_no_loan() {
+    let extras = [BrokenLinks, NarrowLinks, ReusedAddresses, SlowHandovers];
+    let scenario = Scenario::new(Kind::Moves, &extras, 866_119_672).of(Type::Semaphore);
+    let sum = sum_of([scenario].into_iter(), "without_roots");
+    assert!(sum.claimed > 0);
 }

@@ -150,9 +150,7 @@ impl<T: ResourceType> Connect for Resource<T> {
         }
 
         let inner = self.lock();
-        let links = inner.link.iter().chain(&inner.next_link);
-        let uses_peer = links.into_iter().any(|link| link.peer == peer);
-        let holds = if uses_peer {
+        let holds = if inner.ends_with(self, |link| link.peer == peer) {
             inner.holders(&self.fast_path)
         } else {
             0
@@ -167,6 +165,23 @@ impl<T: ResourceType> ResourceState<T> {
     /// Returns `true` if the resource has no session with its root.
     pub(super) fn is_disconnected(&self) -> bool {
         !self.owner.is_root() && self.owner.creditor().is_none()
+    }
+
+    /// Returns `true` if the loan ends with a link for which `is_it` returns `true`.
+    pub(super) fn ends_with(
+        &self,
+        resource: &Resource<T>,
+        is_it: impl Fn(&Arc<CreditorLink>) -> bool,
+    ) -> bool {
+        if self.links().any(&is_it) {
+            return true;
+        }
+
+        // An orphan ends with its new root's session, even if its claim is still queued.
+        self.owner.is_orphan() && {
+            let routes = resource.context.routes();
+            (routes.find(resource.kind_id(), &resource.key)).is_some_and(is_it)
+        }
     }
 
     /// Returns how urgently the resource must be connected. The fast path must be closed.

@@ -59,7 +59,7 @@ impl<T: ResourceType> Resource<T> {
         self.input_unused(|inner, _| {
             for LeaseReview { link, scan } in leases {
                 if let Some(scan) = scan
-                    && inner.links().any(|own| Arc::ptr_eq(own, link))
+                    && inner.ends_with(self, |own| Arc::ptr_eq(own, link))
                 {
                     scan.found
                         .extend(inner.owner.loans().map(|(debtor, _)| debtor));
@@ -70,7 +70,7 @@ impl<T: ResourceType> Resource<T> {
 }
 
 impl<T: ResourceType> ResourceState<T> {
-    fn links(&self) -> impl Iterator<Item = &Arc<CreditorLink>> {
+    pub(super) fn links(&self) -> impl Iterator<Item = &Arc<CreditorLink>> {
         self.link.iter().chain(&self.next_link)
     }
 
