@@ -22,6 +22,7 @@ mod other_types;
 mod relay;
 mod renewals;
 mod summaries;
+mod view_sequences;
 
 const LEASE: Duration = Duration::from_secs(15);
 const NOW: Time = Time::ZERO;

@@ -7,18 +7,23 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use rm_core::cluster::borrower::BorrowerSession;
+use rm_core::credit::Opaque;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
-use rm_core::id::{LoanId, PeerId};
-use rm_core::message::{Claimed, Message};
-use rm_core::runtime::{Domain, LeaseDeadline, Role};
+use rm_core::id::{LoanId, PeerId, Version};
+use rm_core::message::{Claimed, Message, Want};
+use rm_core::owner::Settings;
+use rm_core::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use rm_core::session::TerminationReason;
-use rm_core::session::packet::OrphanRenewal;
+use rm_core::session::packet::{Item, OrphanRenewal};
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
+use rm_rwlock::RwLockType;
 
 use crate::net::Woken;
-use crate::single_node::{CREDITOR, Hold, LEASE, READ, domain, hold, item, lend_all, lock};
+use crate::single_node::{
+    CREDITOR, DEBTOR, Hold, LEASE, READ, domain, hold, item, lend_all, lock, order,
+};
 
 const NEW_ROOT: PeerId = PeerId(7);
 /// The deadline of the session with the new root, which precedes that of the loan.
@@ -168,4 +173,78 @@ fn a_renewal_from_another_epoch_extends_nothing() {
 #[test]
 fn a_late_renewal_does_not_revive_a_loan() {
     assert!(renewed_until(LEASE, 2, LATER) <= Some(LEASE));
+}
+
+/// A host whose session with the new root has no room for claims.
+struct Congested;
+
+impl Host for Congested {
+    fn now(&self) -> Time {
+        Time::ZERO
+    }
+
+    fn stamp_now(&self) -> Time {
+        Time::ZERO
+    }
+
+    fn queue(&self, to: PeerId, _: Item) {
+        assert_ne!(to, NEW_ROOT, "the claim must stay queued");
+    }
+
+    fn has_room(&self, to: PeerId) -> bool {
+        to != NEW_ROOT
+    }
+
+    fn flush(&self, _: PeerId) {}
+
+    fn rearm(&self) {}
+}
+
+/// Returns a node that has borrowed the whole lock, and cannot claim it at the new root.
+fn congested() -> Domain {
+    let settings = DomainSettings::new("here", Settings::default());
+    let domain = Domain::new(settings, Role::Debtor, Arc::new(Congested));
+    let domain = domain.with_type(RwLockType::default());
+    move_to(&domain, 1, CREDITOR, LEASE);
+    lend_all(&domain);
+    domain
+}
+
+#[test]
+fn a_client_keeps_the_session_for_which_the_claim_of_a_held_lock_is_queued() {
+    let domain = congested();
+    let held = hold(&lock(&domain), READ);
+    let session = BorrowerSession::new(NEW_ROOT);
+    assert!(session.establish(&domain, Some(adopt(&domain, 2)), LEASE));
+    assert!(!session.try_abandon(&domain));
+
+    drop(held);
+    assert!(session.try_abandon(&domain));
+}
+
+#[test]
+fn a_relay_keeps_the_session_for_which_the_claim_of_a_lent_lock_is_queued() {
+    let domain = congested();
+    let want = Message::Want(Want {
+        order: order(),
+        version: Version(1),
+        level: Opaque::of(&READ),
+        is_increment: false,
+        try_only: false,
+        deadline: None,
+        note: None,
+    });
+    let delivered = domain.deliver(DEBTOR, item(want));
+    delivered.expect("no protocol violation");
+    move_to(&domain, 2, NEW_ROOT, LEASE);
+
+    let is_unlent_after_a_review = || {
+        domain.stop_lending(NEW_ROOT);
+        domain.review_leases();
+        domain.stop_lending(NEW_ROOT)
+    };
+    assert!(!is_unlent_after_a_review());
+
+    domain.on_debtor_down(DEBTOR);
+    assert!(is_unlent_after_a_review());
 }
