@@ -4,9 +4,9 @@
 
 use rm_core::testing::failover::Extra::{
     self, BrokenLinks, CleanStops, ClosingClients, IdleLeases, LateRenewals, ManyCallers,
-    MissedReleases, MixedTypes, NarrowLinks, OrderlyChanges, Relays, ReleasedMember,
-    RepeatedFailovers, ReusedAddresses, ShortHolds, ShortLeases, ShortLivedClients, SlowHandovers,
-    UnlimitedRenewals,
+    MissedReleases, MixedIncrements, MixedTypes, NarrowLinks, OrderlyChanges, Relays,
+    ReleasedMember, RepeatedFailovers, ReusedAddresses, ShortHolds, ShortLeases, ShortLivedClients,
+    SlowHandovers, SmallLimits, UnlimitedRenewals,
 };
 use rm_core::testing::failover::Kind;
 use rm_tests::failover::{Scenario, Type};
@@ -81,6 +81,10 @@ const FOUND_COMBINATIONS: &[(Kind, Type, u64, &[Extra])] = &[
     ]),
     (Kind::Together, Type::Lock, 19_308, &[
         BrokenLinks, MixedTypes, NarrowLinks, ReleasedMember, ShortLivedClients,
+    ]),
+    (Kind::Standalone, Type::ByteRange, 147_308_372, &[
+        ClosingClients, IdleLeases, MixedTypes, NarrowLinks, Relays, MixedIncrements, ShortHolds,
+        SmallLimits,
     ]),
 ];
 

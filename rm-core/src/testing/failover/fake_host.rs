@@ -58,6 +58,8 @@ struct Inner {
     renewals: Vec<(PeerId, OrphanRenewal)>,
     /// The time before which bulk messages, such as claims, must wait.
     congested_until: Time,
+    /// The number of bulk messages that each creditor's session still accepts.
+    room: Vec<(PeerId, usize)>,
     stranded: Vec<PeerId>,
     held_revocations: BTreeMap<PeerId, usize>,
 }
@@ -99,6 +101,13 @@ impl DriftingHost {
         self.inner().congested_until = until;
     }
 
+    /// Records the number of bulk messages that each creditor's session accepts.
+    pub(super) fn set_room(&self, room: impl Iterator<Item = (PeerId, usize)>) {
+        let mut inner = self.inner();
+        inner.room.clear();
+        inner.room.extend(room);
+    }
+
     pub(super) fn is_congested(&self) -> bool {
         self.now() < self.inner().congested_until
     }
@@ -133,7 +142,11 @@ impl Host for DriftingHost {
     }
 
     fn queue(&self, to: PeerId, item: Item) {
-        self.inner().queue.push_back((to, item));
+        let mut inner = self.inner();
+        inner.queue.push_back((to, item));
+        if let Some((_, room)) = inner.room.iter_mut().find(|(peer, _)| *peer == to) {
+            *room = room.saturating_sub(1);
+        }
     }
 
     fn flush(&self, _: PeerId) {}
@@ -146,8 +159,8 @@ impl Host for DriftingHost {
         self.inner().renewals.push((creditor, request));
     }
 
-    fn has_room(&self, _: PeerId) -> bool {
-        !self.is_congested()
+    fn has_room(&self, to: PeerId) -> bool {
+        !self.is_congested() && !self.inner().room.contains(&(to, 0))
     }
 
     fn on_revocations_held(&self, debtor: PeerId, count: usize) {

@@ -524,8 +524,20 @@ impl Borrowing {
         Ok(())
     }
 
+    /// Applies the backpressure of the sessions to the `Domain`, as a real host does.
+    fn report_room(&self) {
+        let room = |upward: &Upward| match upward.session.has_room() {
+            true => self.windows.window.items / 4,
+            false => 0,
+        };
+        let sessions = self.upward.values();
+        (self.fake_host).set_room(sessions.map(|upward| (upward.rules.peer, room(upward))));
+    }
+
     /// Sends the sessions' pending packets, and closes the connections of disconnected sessions.
     pub(crate) fn transmit(&mut self, now: Time, out: &mut Outbox) {
+        self.report_room();
+
         let view = self.domain.view();
         let stamp = self.domain.stamps().highest();
         let header = PacketHeader {
