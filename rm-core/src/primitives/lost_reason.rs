@@ -50,12 +50,16 @@ impl LostReason {
     pub(crate) const REFUSED_CLAIM: &str =
         "the resource's new server had already reclaimed it, or has no record of it";
 
+    /// The reason in the `Revoke` message with which a relay tells its proxy that a lease has expired.
+    pub(crate) const EXPIRED_RELAY: &str = "the relay's lease has expired";
+
     /// Returns the cause of a loss by a `Revoke` message that states `reason`.
     #[doc(hidden)]
     #[must_use]
     pub fn of_revocation(reason: &str) -> Self {
         match reason {
             Self::REFUSED_CLAIM => Self::NotConfirmed,
+            Self::EXPIRED_RELAY => Self::LeaseExpired,
             _ => Self::Revoked,
         }
     }

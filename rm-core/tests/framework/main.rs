@@ -21,6 +21,7 @@ mod idle_recalls;
 mod long_queues;
 mod member_reports;
 mod orphans;
+mod proxies;
 mod relay_sim;
 #[cfg(feature = "testing")]
 mod scripts;

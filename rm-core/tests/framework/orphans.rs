@@ -7,11 +7,10 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use rm_core::cluster::borrower::BorrowerSession;
-use rm_core::credit::Opaque;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
-use rm_core::id::{LoanId, PeerId, Version};
-use rm_core::message::{Claimed, Message, Want};
+use rm_core::id::{LoanId, PeerId};
+use rm_core::message::{Claimed, Message};
 use rm_core::owner::Settings;
 use rm_core::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use rm_core::session::TerminationReason;
@@ -22,7 +21,7 @@ use rm_rwlock::RwLockType;
 
 use crate::net::Woken;
 use crate::single_node::{
-    CREDITOR, DEBTOR, Hold, LEASE, READ, domain, hold, item, lend_all, lock, order,
+    CREDITOR, DEBTOR, Hold, LEASE, READ, domain, hold, item, lend_all, lock, want,
 };
 
 const NEW_ROOT: PeerId = PeerId(7);
@@ -225,16 +224,7 @@ fn a_client_keeps_the_session_for_which_the_claim_of_a_held_lock_is_queued() {
 #[test]
 fn a_relay_keeps_the_session_for_which_the_claim_of_a_lent_lock_is_queued() {
     let domain = congested();
-    let want = Message::Want(Want {
-        order: order(),
-        version: Version(1),
-        level: Opaque::of(&READ),
-        is_increment: false,
-        try_only: false,
-        deadline: None,
-        note: None,
-    });
-    let delivered = domain.deliver(DEBTOR, item(want));
+    let delivered = domain.deliver(DEBTOR, want(READ));
     delivered.expect("no protocol violation");
     move_to(&domain, 2, NEW_ROOT, LEASE);
 

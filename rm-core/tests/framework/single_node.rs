@@ -10,7 +10,7 @@ use rm_core::credit::Classes;
 use rm_core::credit::Opaque;
 use rm_core::fake::FakeHost;
 use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, ResourceKey, Stamp, Version};
-use rm_core::message::{Grant, Message, Steps};
+use rm_core::message::{Grant, Message, Steps, Want};
 use rm_core::owner::Settings;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Domain, DomainSettings, Handle, Held, Host, LeaseDeadline, Role};
@@ -69,6 +69,19 @@ pub(crate) fn item(message: Message<Opaque>) -> Item {
         key: ResourceKey::new(b"x").expect("a name"),
         message,
     }
+}
+
+/// Returns a debtor's request for `level`.
+pub(crate) fn want(level: RwCredit) -> Item {
+    item(Message::Want(Want {
+        order: order(),
+        version: Version(1),
+        level: Opaque::of(&level),
+        is_increment: false,
+        try_only: false,
+        deadline: None,
+        note: None,
+    }))
 }
 
 /// Creates a debtor that has borrowed the whole lock until its lease expires.

@@ -41,6 +41,7 @@ use super::stats::totals::DomainCounters;
 use crate::access::Forbidden;
 use crate::deadlock::schedule::ProbeSchedule;
 use crate::effect::{Borrower, Effects, StrandedDebtor};
+use crate::error::LostReason;
 use crate::handover::history::History;
 use crate::id::{Class, Note, Order, PeerId, ResourceKey, Stamp, TypeId};
 use crate::inspect::HotResource;
@@ -315,7 +316,7 @@ impl DomainContext {
         match stranded.expired_loan {
             // No caller of a proxy relies on an expired loan, so the proxy keeps its other loans.
             Some(loan) if self.host.is_proxy(stranded.debtor) => {
-                let reason = "the relay's lease has expired".into();
+                let reason = LostReason::EXPIRED_RELAY.into();
                 fx.send(stranded.debtor, Message::Revoke { loan, reason });
             }
             Some(_) | None => self.host.on_debtor_stranded(stranded.debtor),
