@@ -134,6 +134,26 @@ fn a_confirmation_under_an_expired_lease_wakes_the_holder() {
 }
 
 #[test]
+fn the_end_of_the_new_session_ends_an_unconfirmed_hold() {
+    let (domain, _) = domain(Role::Debtor);
+    move_to(&domain, 1, CREDITOR, LEASE);
+    lend_all(&domain);
+    let held = hold(&lock(&domain), READ);
+    let session = BorrowerSession::new(NEW_ROOT);
+    assert!(session.establish(&domain, Some(adopt(&domain, 2)), LEASE));
+
+    let woken = Arc::new(Woken(AtomicBool::new(false)));
+    let waker = Waker::from(Arc::clone(&woken));
+    let mut lost = pin!(held.lost());
+    let mut cx = Context::from_waker(&waker);
+    assert!(lost.as_mut().poll(&mut cx).is_pending());
+
+    session.on_terminated(&domain, &TerminationReason::Closed);
+    assert!(woken.0.load(Ordering::Relaxed));
+    assert_eq!(held.why_lost(), Some(LostReason::SessionEnded));
+}
+
+#[test]
 fn a_final_close_invalidates_an_unconfirmed_hold() {
     let (domain, _, held, _) = claiming();
     domain.end_leases();
