@@ -3,7 +3,7 @@
 //!
 //! **Bounds.** A session executes one command at a time. A command takes at most [`TIMEOUT`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -215,8 +215,12 @@ impl Server {
             return refused("the server is stopping");
         };
 
-        // The lender must know of the release before it can hand the resource over.
+        // Look up the names first, because a revoked holder may end its session immediately.
         let revoked = domain.lent(type_id, key);
+        let with_name = |&(debtor, _): &(PeerId, _)| (debtor, self.context.peer_name(debtor));
+        let names: BTreeMap<_, _> = revoked.loans.iter().map(with_name).collect();
+
+        // The lender must know of the release before it can hand the resource over.
         if let Some(mut lender) = self.lender() {
             lender.on_revoking(self.context.now(), type_id, key, &revoked);
         }
@@ -227,8 +231,11 @@ impl Server {
             .operators
             .count_forced_releases(lent.loans.len());
 
-        // Look up the names now, because the release may end a session and remove its name.
-        let name = |loan: &(PeerId, _)| self.context.peer_name(loan.0);
+        // The release also covers any loan that was made after the first lookup.
+        let name = |&(debtor, _): &(PeerId, _)| {
+            let known = names.get(&debtor).cloned();
+            known.unwrap_or_else(|| self.context.peer_name(debtor))
+        };
         let mut named: Vec<_> = lent.loans.iter().map(|loan| (loan, name(loan))).collect();
         let outstanding = match force {
             Force::Polite => self.wait_for_returns(&domain, type_id, key, &lent).await,
