@@ -25,7 +25,7 @@ use rm_core::value::Value;
 use rm_core::view::{Member, MemberState, View};
 use rm_rwlock::{RwCredit, RwLockType};
 
-use crate::single_node::{CREDITOR, DEBTOR, ROOT, order};
+use crate::single_node::{self, CREDITOR, DEBTOR, ROOT, order};
 
 /// A second resource type. Unlike the read-write lock, it has a single unit of read credit and no
 /// extra unit for reserving an upgrade.
@@ -105,19 +105,8 @@ fn now_or_never<T: ResourceType<Credit = RwCredit, Level = RwCredit>>(
 /// Builds a request for the read-write lock `name`. `level` is the credit to request.
 fn want(name: &str, level: RwCredit) -> Item {
     Item {
-        type_id: RwLockType::ID,
-        let_go: None,
-        capital: None,
         key: key(name),
-        message: Message::Want(Want {
-            order: order(),
-            version: Version(1),
-            level: Opaque::of(&level),
-            is_increment: false,
-            try_only: false,
-            deadline: None,
-            note: None,
-        }),
+        ..single_node::want(level)
     }
 }
 

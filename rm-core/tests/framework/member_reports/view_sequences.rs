@@ -38,11 +38,18 @@ fn members_in(view: Stages, stages: &[Stage]) -> Vec<usize> {
     (0..view.len()).filter(is_in_stage).collect()
 }
 
-/// Returns every different view with a member that can follow `view`.
-fn views_after(view @ [a, b, c]: Stages) -> impl Iterator<Item = Stages> {
-    let pairs = a.next().flat_map(move |a| b.next().map(move |b| (a, b)));
-    let all = pairs.flat_map(move |(a, b)| c.next().map(move |c| [a, b, c]));
-    all.filter(move |&next| next != view && !members_in(next, &[Full, Leaving]).is_empty())
+/// Returns the views that can follow `view`. Each differs from `view` and has a member.
+fn views_after(view: Stages) -> Vec<Stages> {
+    let mut views = Vec::new();
+    for first in view[0].next() {
+        for second in view[1].next() {
+            views.extend(view[2].next().map(|third| [first, second, third]));
+        }
+    }
+
+    let has_member = |next: &Stages| next.contains(&Full) || next.contains(&Leaving);
+    views.retain(|next| *next != view && has_member(next));
+    views
 }
 
 fn change_to(cluster: &mut Cluster, view: Stages) {
@@ -84,9 +91,14 @@ fn check_from(views: &[Stages]) -> usize {
         }
     }
 
-    let continuations = views_after(last).filter(|_| views.len() < VIEWS);
-    let checked = continuations.map(|next| check_from(&[views, &[next]].concat()));
-    usize::from(has_root) + checked.sum::<usize>()
+    let mut checked = usize::from(has_root);
+    if views.len() < VIEWS {
+        for next in views_after(last) {
+            let longer = [views, &[next]].concat();
+            checked += check_from(&longer);
+        }
+    }
+    checked
 }
 
 #[test]
