@@ -7,7 +7,7 @@ use rm_test_support::cli::http;
 use rm_test_support::process::Listening;
 use serde_json::Value;
 
-use super::{V0_1_2, V0_1_3, agent_with_handover, recorded};
+use super::{V0_1_2, V0_1_3, V0_1_6, agent_with_handover, recorded};
 
 #[test]
 fn holds_and_waiting_requests_are_continued() {
@@ -33,6 +33,20 @@ fn semaphores_and_sets_of_locks_are_continued() {
         ("a request for too many units", r#""state":"waiting""#),
     ];
     assert_continued(V0_1_3, &expected);
+}
+
+/// The server had recalled the semaphore, so the agent's wants are increments.
+#[test]
+fn queue_of_a_full_semaphore_is_continued() {
+    let waiting = ("a request for one unit", r#""state":"waiting""#);
+    let expected = [
+        ("a write lock", r#""fence":"15840818640191489""#),
+        ("units of a semaphore", r#""fence":"15840818640191488""#),
+        waiting,
+        waiting,
+        waiting,
+    ];
+    assert_continued(V0_1_6, &expected);
 }
 
 /// Renews each hold in the file of `release`, and asserts that the answer has the expected text.

@@ -24,6 +24,7 @@ const V0_1_1: &str = "62f01fb5";
 const V0_1_2: &str = "b30faf3c";
 const V0_1_3: &str = "f89978a2";
 const V0_1_4: &str = "a976ffec";
+const V0_1_6: &str = "87b2c61e";
 
 /// Returns the path of a file that `release` wrote.
 fn recorded(release: &str, name: &str) -> PathBuf {
@@ -158,7 +159,7 @@ mod objects {
 
     #[test]
     fn data_directory_keeps_its_counters_and_objects() {
-        for release in [R3, V0_1_1, V0_1_2, V0_1_3, V0_1_4] {
+        for release in [R3, V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_6] {
             let data = unpack(release, "data");
             let server = start(data.path());
             let next = run(&server, &["counter", "invoices", "--add", "1"]);
@@ -170,7 +171,7 @@ mod objects {
     /// The lock was held in the modes `A` and `C`. Its ledger has class groups and a digest.
     #[test]
     fn held_lock_of_a_declared_type_admits_only_compatible_modes() {
-        for release in [V0_1_1, V0_1_2, V0_1_3, V0_1_4] {
+        for release in [V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_6] {
             let data = unpack(release, "data");
             let server = start(data.path());
             let is_granted = ["B", "C"].map(|mode| {
@@ -183,7 +184,7 @@ mod objects {
 
     #[test]
     fn only_the_listed_counters_are_in_doubt_after_a_crash() {
-        for release in [V0_1_1, V0_1_2, V0_1_3] {
+        for release in [V0_1_1, V0_1_2, V0_1_3, V0_1_6] {
             let data = unpack(release, "crashed");
             let server = start(data.path());
             let unlisted = run(&server, &["counter", "orders", "--add", "1"]);
@@ -193,9 +194,21 @@ mod objects {
         }
     }
 
+    /// The agent `exporter` held a lock when the server crashed.
+    #[test]
+    fn awaited_client_is_named_after_a_crash() {
+        let data = unpack(V0_1_6, "crashed-with-holder");
+        let mut command = rmd(data.path());
+        command.args(["--name", "n0"]);
+        let server = Running::start(command);
+        let line = server.errors.find("has not claimed its locks");
+        let line = line.expect("the server waits for the client");
+        assert!(line.contains("exporter"), "{line}");
+    }
+
     #[test]
     fn backup_can_be_restored() {
-        for release in [R3, V0_1_1, V0_1_2, V0_1_3] {
+        for release in [R3, V0_1_1, V0_1_2, V0_1_3, V0_1_6] {
             let dir = tempfile::tempdir().expect("a directory");
             let mut restore = rmctl(&["restore", "--name", "n0", "--data-dir", "data"]);
             restore.arg(recorded(release, "backup"));

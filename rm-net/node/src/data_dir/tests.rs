@@ -189,6 +189,21 @@ fn ancestors_keep_the_format_of_release_f89978a2() {
 }
 
 #[test]
+fn member_files_of_release_87b2c61e_are_read() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = r#"{"format":1,"epoch":3688229,"founded":3688228,"lease_ms":6000,"origin":{"run":4959504757057465513,"epoch":3688228,"former_lease_ms":0},"addresses":["127.0.0.1:35395","127.0.0.1:45039"]}"#;
+    let member = r#"{"format":1,"reg":2,"lock":{"boot_id":"e4568a2c-0cd7-4f3f-8692-c49b807983dd","device":65024,"inode":10020583}}"#;
+    fs::write(dir.path().join("cluster.json"), cluster).expect("written");
+    fs::write(dir.path().join("member.json"), member).expect("written");
+    drop(open_member(dir.path()));
+
+    let cluster = recorded_cluster(dir.path()).expect("readable");
+    let RecordedCluster { seen, addresses } = cluster.expect("a cluster");
+    assert_eq!((seen.epoch, seen.founded), (3_688_229, 3_688_228));
+    assert_eq!(addresses, ["127.0.0.1:35395", "127.0.0.1:45039"]);
+}
+
+#[test]
 fn a_copy_trusts_neither_the_clean_flag_nor_the_list_of_borrowers() {
     for is_lent in [false, true] {
         let dir = tempfile::tempdir().expect("a directory");
