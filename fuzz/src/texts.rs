@@ -3,7 +3,7 @@
 //!
 //! Anyone with write access to a cluster's key prefix can store arbitrary data there.
 
-use rm_net::coordinator::{EtcdConfig, value};
+use rm_net::etcd::{EtcdConfig, value};
 
 /// Parses `bytes` as each of the text formats.
 ///

@@ -19,8 +19,7 @@ use core::time::Duration;
 use crate::id::Stamp;
 use crate::time::{Time, saturating_nanos};
 
-/// Maximum forward step of a root's wall clock that the service time follows. Clients of earlier
-/// releases ignore timestamps that are further ahead of their own clocks.
+/// Maximum forward step of a root's wall clock that the service time follows.
 pub const STAMP_AHEAD_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// Maximum forward step of a debtor's wall clock that the service time follows.

@@ -29,7 +29,7 @@ pub const VALUE_BYTES_MAX: usize = 64 * 1024;
 /// A request labeled as read-only waits like any other. When a creditor could grant the request, it
 /// instead denies it as busy and includes the resource's value in the denial. The reader borrows
 /// nothing, so a crash of the reader cannot make the value possibly stale. The request is granted
-/// normally if its own node has the credit or if the creditor runs an older version.
+/// normally if its own node has the credit.
 pub const READ_ONLY_LABEL: &str = "read-only";
 
 /// The value of a resource, with its version and state.

@@ -116,7 +116,7 @@ pub struct View {
     /// The first epoch of the cluster.
     founded: u32,
     origin: Option<Origin>,
-    ancestors: Option<Box<Ancestors>>,
+    ancestors: Box<Ancestors>,
     has_promises: bool,
     lease: LeaseTerms,
     members: Vec<Member>,
@@ -218,7 +218,7 @@ impl View {
             epoch,
             founded: 0,
             origin: None,
-            ancestors: None,
+            ancestors: Box::default(),
             has_promises: false,
             lease,
             members,
@@ -246,25 +246,24 @@ impl View {
         self
     }
 
-    /// Returns the view's origin, or `None` if the view was written by an older version of the
-    /// software.
+    /// Returns the view's origin, or `None` if the cluster was founded without one. Such a
+    /// cluster never gets an origin, because an added origin could look like data loss.
     #[must_use]
     pub const fn origin(&self) -> Option<Origin> {
         self.origin
     }
 
-    /// Sets or removes the list of services that this view's service has replaced.
+    /// Sets the list of services that this view's service has replaced.
     #[must_use]
-    pub fn with_ancestors(mut self, ancestors: Option<Ancestors>) -> Self {
-        self.ancestors = ancestors.map(Box::new);
+    pub fn with_ancestors(mut self, ancestors: Ancestors) -> Self {
+        *self.ancestors = ancestors;
         self
     }
 
-    /// Returns the services that this view's service has replaced. Returns `None` if a release
-    /// before 0.1.3 has written or forwarded the view.
+    /// Returns the services that this view's service has replaced.
     #[must_use]
-    pub fn ancestors(&self) -> Option<Ancestors> {
-        self.ancestors.as_deref().copied()
+    pub fn ancestors(&self) -> Ancestors {
+        *self.ancestors
     }
 
     /// Sets whether the members of this view exchange membership promises.

@@ -312,8 +312,7 @@ impl Counter {
     /// Sends this node's changes to the server, and waits until the server has them.
     ///
     /// Once a flush completes, a crash of this node cannot make the counter stale, unless the node
-    /// has changed it again. Older servers do not confirm changes, so with those servers this
-    /// method only sends them.
+    /// has changed it again.
     ///
     /// # Errors
     ///

@@ -10,8 +10,7 @@ const SUFFIX: &str = " (libdlm)";
 pub(crate) const TRANSIENT: &str = "check (libdlm)";
 
 /// The start of the label that each lockspace member attaches to its request for the `NAME/hosts`
-/// lock. Nodes that run an earlier version set no label, and do not keep the lock in EX mode while
-/// they are the only member.
+/// lock. The label shows that the node keeps the lock in EX mode while it is the only member.
 pub(crate) const MEMBER: &str = "lockspace member";
 
 /// The meaning of a label.

@@ -30,8 +30,7 @@ pub const SOCKET_VARIABLE: &str = "RM_DLM_SOCKET";
 /// A process sends this packet on the socket that it uses for calls, with two file descriptors
 /// attached. One is a socket for the [`Answer`], and the other lets the host's daemon kill the
 /// process. The answer needs its own socket because a parent or child process may be waiting for
-/// another answer on the call socket. Send this only to a daemon that reports [`ACCEPTS_REGISTER`],
-/// because other daemons close the connection.
+/// another answer on the call socket.
 pub const REGISTER: &[u8] = &[9];
 /// The bit in the result of [`Request::Attach`] that is set if the host's daemon accepts the
 /// [`REGISTER`] packet.

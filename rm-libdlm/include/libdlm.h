@@ -142,9 +142,7 @@ extern int dlm_dispatch(int fd);
 extern int dlm_kernel_version(uint32_t *maj, uint32_t *min, uint32_t *patch);
 extern void dlm_library_version(uint32_t *maj, uint32_t *min, uint32_t *patch);
 
-/* Extensions that Linux's libdlm does not have. Groups and counters fail with ENOSYS if the agent is
- * too old.
- */
+/* Extensions that Linux's libdlm does not have. */
 #define DLM_RM_EXTENSIONS 1
 
 /* Opens a lockspace that this host has joined, as a member of a group. The group owns the locks, and

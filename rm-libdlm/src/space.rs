@@ -16,8 +16,8 @@ use rustix::process::{Pid, getpid};
 use crate::block::StatusBlock;
 use crate::exchange::CallExchange;
 use crate::packet::{
-    ACCEPTS_COUNT, ACCEPTS_REGISTER, Count, Extension, Name, Notice, Open, OpenGroup, PACKET_MAX,
-    Request, SOCKET, SOCKET_VARIABLE, VERSION,
+    Count, Extension, Name, Notice, Open, OpenGroup, PACKET_MAX, Request, SOCKET, SOCKET_VARIABLE,
+    VERSION,
 };
 use crate::socket::{
     STILL_PENDING, call, call_with_reply_socket, dial, receive, receive_result, register, result,
@@ -32,8 +32,6 @@ pub(crate) struct OpenSpace {
     process: Pid,
     /// Whether the lockspace was opened by an ancestor process and inherited through `fork`.
     is_inherited: bool,
-    /// The optional packets that the agent accepts, such as [`ACCEPTS_REGISTER`].
-    features: u64,
     /// Whether the locks belong to a group of processes.
     pub(crate) is_group: bool,
     /// Whether this process has registered with the agent. Written only while `calls` is locked.
@@ -122,14 +120,11 @@ impl OpenSpace {
             group,
             name,
         };
-        match Self::connect(&Extension::OpenGroup(open).encode()) {
-            // The agent is too old to know the packet.
-            Err(Errno::INVAL) => Err(Errno::NOSYS),
-            opened => opened.map(|space| Self {
-                is_group: true,
-                ..space
-            }),
-        }
+        let space = Self::connect(&Extension::OpenGroup(open).encode())?;
+        Ok(Self {
+            is_group: true,
+            ..space
+        })
     }
 
     fn connect(open: &[u8]) -> Result<Self, Errno> {
@@ -137,9 +132,8 @@ impl OpenSpace {
         let (calls, notices) = (dial(&path)?, dial(&path)?);
         send(&calls, open, &[])?;
         let number = receive_result(&calls, None)?;
-        let features = call(&notices, &Request::Attach(number))?;
+        call(&notices, &Request::Attach(number))?;
         Ok(Self {
-            features,
             ..Self::new(path, [calls, notices])
         })
     }
@@ -149,7 +143,6 @@ impl OpenSpace {
         Self {
             is_inherited: true,
             exchange: self.exchange.inherit(),
-            features: self.features,
             is_group: self.is_group,
             ..Self::new(self.path.clone(), sockets)
         }
@@ -160,7 +153,6 @@ impl OpenSpace {
             path,
             process: getpid(),
             is_inherited: false,
-            features: 0,
             is_group: false,
             is_registered: AtomicBool::new(false),
             calls_fd: calls.as_raw_fd(),
@@ -215,7 +207,7 @@ impl OpenSpace {
     pub(crate) fn supervise(&self) -> Result<(), Errno> {
         // Relaxed is enough, because the flag publishes no data.
         let is_registered = || self.is_registered.load(Ordering::Relaxed);
-        if self.features & ACCEPTS_REGISTER == 0 || is_registered() {
+        if is_registered() {
             return Ok(());
         }
         let mut calls = lock(&self.calls);
@@ -255,9 +247,6 @@ impl OpenSpace {
 
     /// Performs an operation on a counter, without delaying the calls of other threads.
     pub(crate) fn count(&self, count: Count) -> Result<u128, Errno> {
-        if self.features & ACCEPTS_COUNT == 0 {
-            return Err(Errno::NOSYS);
-        }
         let packet = Extension::Count(count).encode();
         let answer = call_with_reply_socket(&*self.socket()?, &packet, None)?;
         result(answer)?;

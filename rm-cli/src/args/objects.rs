@@ -32,7 +32,7 @@ Exit status:
   64  invalid arguments
   71  the file cannot be written
   75  a server is unavailable; try again later
-  76  a server is too old for this command
+  76  a server runs an unsupported release
   77  permission denied";
 
 #[cfg(feature = "objects")]

@@ -1,7 +1,7 @@
 //! The names of the modes on the root path.
 //!
-//! Path locks exchange two modes on `/`, and servers of all releases report the exchanged names.
-//! Every answer that is shown to a user or compared with a mode passes through this module once.
+//! Path locks exchange two modes on `/`, and servers report the exchanged names. Every answer that
+//! is shown to a user or compared with a mode passes through this module once.
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::Answer;

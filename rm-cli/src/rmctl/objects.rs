@@ -72,10 +72,6 @@ pub(crate) fn maintenance_failure(node: &str, error: MaintenanceError) -> Failur
         |exit, text: &str| Failure::new(exit, format_args!("{name}: {}", escape_text(text)));
     match error {
         MaintenanceError::Unreachable(error) => error.into(),
-        MaintenanceError::Unsupported => {
-            let error = format!("the server '{name}' is too old for this command");
-            Failure::new(Exit::PROTOCOL, error).hint("upgrade that server")
-        }
         MaintenanceError::NotAllowed(text) => refused(Exit::DENIED, &text),
         MaintenanceError::Rejected(text) => refused(Exit::NOT_DONE, &text),
         MaintenanceError::Unavailable(text) => refused(Exit::UNAVAILABLE, &text),

@@ -169,7 +169,7 @@ fn way(server: &str, entry: &Entry, view: &ResourceView) -> Vec<TreeNode> {
 }
 
 /// Merges each node whose incarnation is unknown with the node of that name, if there is only one.
-/// A waiting request gives only the names of its relays, and older relays report no incarnations.
+/// A waiting request gives only the names of its relays.
 fn identify(mut branches: Branches) -> Branches {
     for depth in 1..branches.keys().map(Vec::len).max().unwrap_or(0) {
         let mut known: BTreeMap<_, BTreeSet<Boot>> = BTreeMap::new();

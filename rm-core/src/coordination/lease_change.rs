@@ -7,7 +7,7 @@
 //!
 //! * When a view with the lease `L` is written, at most `L` remains of any earlier lease. The next
 //!   members wait that long for unknown loans anyway. Nothing else needs to be stored, so changes
-//!   can follow each other, and members of older releases are safe too.
+//!   can follow each other.
 //! * The view keeps its epoch and its origin. Saved ledgers therefore stay current, and no node
 //!   mistakes the change for data loss. The two versions of the view differ in nothing that a node
 //!   relies on, because a view without members lends nothing.

@@ -270,7 +270,7 @@ impl Coordination {
         };
         let view = view.founded_in(stored.map_or(epoch, View::founded));
         let view = view.with_promises(has_promises);
-        let view = view.with_ancestors(Some(stored.and_then(View::ancestors).unwrap_or_default()));
+        let view = view.with_ancestors(stored.map(View::ancestors).unwrap_or_default());
         let origin = stored.map_or(Some(first), View::origin);
         changes.push(Change::PutView(view.with_origin(origin)));
         Some(Transaction { compares, changes })

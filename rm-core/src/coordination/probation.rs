@@ -12,7 +12,7 @@
 //! * Each node publishes the failures that it has seen in its record. A restarted process thus
 //!   knows its own history, and does not admit itself early.
 //!
-//! Safety does not depend on these rules. Older releases ignore them.
+//! Safety does not depend on these rules.
 
 use core::time::Duration;
 use std::collections::BTreeMap;

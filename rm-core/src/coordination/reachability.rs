@@ -12,7 +12,6 @@
 //! * The contact ends with the registration. A server may be unreachable after a restart.
 //! * The contact belongs to a member, not to the cluster. If only uncontacted members remain, they
 //!   must not keep out the healthy servers that return.
-//! * A node of an older release publishes nothing, and counts as contacted.
 //!
 //! Safety does not depend on this rule, and no member is evicted for it.
 

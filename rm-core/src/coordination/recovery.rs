@@ -61,15 +61,14 @@ impl SeenView {
             epoch: view.epoch(),
             founded: view.founded(),
             origin: view.origin(),
-            ancestors: view.ancestors().unwrap_or_default(),
+            ancestors: view.ancestors(),
             lease: (view.lease().length()).max(former_lease(view).unwrap_or_default()),
         }
     }
 
     /// Returns `true` if `origin` may belong to the same sequence of views as this view.
     ///
-    /// A missing `Origin` always matches, because older software versions omit it when they write a
-    /// view.
+    /// A missing `Origin` always matches, because a stored view or a data directory may lack it.
     #[must_use]
     pub fn matches_origin(&self, origin: Option<Origin>) -> bool {
         origin.is_none() || origin == self.origin
@@ -92,8 +91,7 @@ impl SeenView {
 pub enum Remembered {
     /// The newest view that the node accepted.
     View(SeenView),
-    /// Only the node's last registration is known, because older software versions stored nothing
-    /// else.
+    /// Only the node's last registration is known, because its directory records no view.
     Registration {
         /// The registration number.
         reg: u64,
@@ -171,8 +169,8 @@ impl Remembered {
             }
             Self::Registration { reg, minute, .. } => {
                 let is_listed = (view.members().iter()).any(|it| it.name == name && it.reg == reg);
-                // A data directory that records only a registration was written by an older
-                // version, which does not set an `Origin` when it creates a cluster.
+                // A data directory that records only a registration belongs to a cluster without an
+                // `Origin`.
                 let is_founded_later = view.founded() > minute.saturating_add(1)
                     || (view.origin().is_some() && view.founded() >= minute);
                 snapshot.revision >= reg && (is_listed || !is_founded_later)
@@ -323,7 +321,7 @@ impl Coordination {
             former_lease: remembered.lease().max(replaced),
         };
         let view = View::new(epoch, lease, Vec::new()).ok()?;
-        let view = view.with_ancestors(Some(remembered.ancestors_of_successor(stored)));
+        let view = view.with_ancestors(remembered.ancestors_of_successor(stored));
 
         // Delete the records in the same transaction, so that no replaced member rejoins with its
         // old registration and ledgers.

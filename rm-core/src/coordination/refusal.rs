@@ -45,9 +45,8 @@ pub enum Refusal {
     /// The node needs a confirmation, and cannot use the stored one.
     #[error(
         "the confirmation that the earlier members have stopped has expired, or its age is \
-         unknown because etcd restarted or changed its leader, the clocks disagree, or an older \
-         release wrote it: if the members are still stopped, run 'rmd --confirm-stopped' again \
-         while this server is waiting"
+         unknown because etcd restarted or changed its leader, or the clocks disagree: if the \
+         members are still stopped, run 'rmd --confirm-stopped' again while this server is waiting"
     )]
     StaleConfirmation,
     /// The node founds the cluster only after the leases of a lost cluster would have expired.

@@ -383,8 +383,7 @@ fn restart_of_full_cluster_stays_within_transaction_limits() {
     assert!((64..128).all(|index| room.is_good(index)));
 }
 
-/// Returns the state that a node remembers from an older version's data directory, which records
-/// only a registration.
+/// Returns the state that a node remembers from a data directory that records only a registration.
 fn registered(reg: u64, minute: u32) -> Remembered {
     let lease = LEASE_DEFAULT;
     Remembered::Registration { reg, minute, lease }
@@ -398,7 +397,7 @@ fn resets(mut room: Room, remembered: Remembered) -> bool {
     room.nodes[0].reset_wait().is_some()
 }
 
-/// Returns a cluster whose view lacks an `Origin`, as if an older version had written it.
+/// Returns a cluster whose view lacks an `Origin`.
 fn without_origin() -> Room {
     let mut room = Room::of(&["a"]);
     let stored = room.store.0.view.as_mut().unwrap();

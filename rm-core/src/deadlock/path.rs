@@ -4,8 +4,8 @@
 //! count and a 128-bit digest. A later summary covers the earlier one. Two equal paths therefore
 //! stand for the same sequence of edges, including the omitted ones.
 //!
-//! A summary is a [`Link`] that is neither a transaction nor an older request, so it matches no real
-//! edge. Servers that predate summaries forward it like any other entry.
+//! A summary is a [`Link`] that is neither a transaction nor an older request, so it matches no
+//! real edge.
 
 use core::hash::Hash as _;
 

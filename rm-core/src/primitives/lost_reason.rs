@@ -46,7 +46,7 @@ impl LostReason {
     ];
 
     /// The reason in the `Revoke` message with which a relay reports that its claim was refused.
-    /// Released relays send this text, so it must not change.
+    /// The text is part of the protocol, so it must not change.
     pub(crate) const REFUSED_CLAIM: &str =
         "the resource's new server had already reclaimed it, or has no record of it";
 

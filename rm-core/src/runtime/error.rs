@@ -87,7 +87,7 @@ pub enum AcquireError {
         type_name: &'static str,
     },
     /// The request exceeds the resource's total credit, or a server has reached one of its limits.
-    /// A server that is too old to know the resource type also refuses requests.
+    /// A server that lacks the resource type also refuses requests.
     #[error(
         "refused: the request exceeds the resource's capacity, or else the server has reached a \
          limit, which its log names"
@@ -141,9 +141,9 @@ pub enum AcquireError {
     ///
     /// * Converting holders wait for each other in a cycle. One of the conversions fails.
     /// * An older conversion lacks part of this conversion's hold, and a cycle cannot be ruled out.
-    ///   That is so for interchangeable units, groups, holds whose encoding exceeds 882 KiB, and
-    ///   nodes of older releases. The message then says "possible deadlock", and the last entry of
-    ///   `holders` has the kind [`Rule`](BlockerKind::Rule).
+    ///   That is so for interchangeable units, groups, and holds whose encoding exceeds 882 KiB.
+    ///   The message then says "possible deadlock", and the last entry of `holders` has the kind
+    ///   [`Rule`](BlockerKind::Rule).
     /// * Lock transactions wait for each other in a cycle. The request of the youngest transaction
     ///   fails. Release everything that the transaction holds, then try again with
     ///   [`LockTransaction::retry`](super::LockTransaction::retry).

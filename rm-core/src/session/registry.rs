@@ -318,6 +318,7 @@ mod tests {
     fn hello(boot: u64, session: u64) -> Hello {
         Hello {
             version: WIRE_VERSION,
+            release: crate::session::packet::Release::CURRENT,
             name: b"web-1".to_vec(),
             boot: Boot(boot),
             ticket: Ticket::default(),

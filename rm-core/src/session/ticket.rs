@@ -75,6 +75,7 @@ mod tests {
     fn hello(ticket: Ticket, boot: Boot) -> Hello {
         Hello {
             version: WIRE_VERSION,
+            release: crate::session::packet::Release::CURRENT,
             name: b"web-1".to_vec(),
             boot,
             ticket,

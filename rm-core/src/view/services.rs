@@ -51,8 +51,8 @@ pub struct Silence {
 impl Origin {
     /// Returns the registration number of a standalone server that starts in `epoch`.
     ///
-    /// Two directories can have the same epoch, and clients of any version must tell their servers
-    /// apart. With 20 bits of the origin, the number is still exact in JSON.
+    /// Two directories can have the same epoch, and clients must tell their servers apart. With 20
+    /// bits of the origin, the number is still exact in JSON.
     #[must_use]
     pub fn standalone_reg(&self, epoch: u32) -> u64 {
         (self.run >> 44) << 32 | u64::from(epoch)
@@ -63,8 +63,8 @@ impl View {
     /// Returns `true` if this view and `other` belong to different lock services, provided that
     /// both views are in use at the same time.
     ///
-    /// Views of older versions have no origin. Two such views belong to different services if they
-    /// have no member in common, because a cluster does not replace all of its members atomically.
+    /// If a view has no origin, the services differ if the views have no member in common, because
+    /// a cluster does not replace all of its members atomically.
     #[must_use]
     pub fn is_of_other_service(&self, other: &Self) -> bool {
         let is_shared = |name: &[u8]| other.members.iter().any(|member| member.name == name);
@@ -110,17 +110,16 @@ impl View {
     /// survey.
     #[must_use]
     pub fn client_accepts(&self, heard: &Self) -> bool {
-        // A standalone server of an older version has a new registration after each restart.
+        // The only member of a cluster has a new registration after each restart.
         let may_have_restarted = self.members.len() <= 1 && self.may_have_lost_origin(heard);
         self.member_accepts(heard) || may_have_restarted
     }
 
     /// Returns `true` if `other` may belong to this service for lack of an origin to compare. A
-    /// cluster that lists its ancestors is recent, so an old server is a stray to its clients.
+    /// cluster never loses its origin, so a server without one is a stray to its clients.
     fn may_have_lost_origin(&self, other: &Self) -> bool {
-        let is_recent_cluster =
-            self.origin.is_some() && self.ancestors.is_some() && !self.is_standalone();
-        !self.has_other_origin(other) && !is_recent_cluster
+        let is_cluster_with_origin = self.origin.is_some() && !self.is_standalone();
+        !self.has_other_origin(other) && !is_cluster_with_origin
     }
 
     /// Returns `true` if the service of `successor` may confirm the loans from this view's service,
@@ -208,14 +207,7 @@ impl View {
             return false;
         };
 
-        // The members of an older cluster name no ancestors, so a known name has to suffice.
-        let is_known = |name: &[u8]| self.members.iter().any(|member| member.name == name);
-        let is_descendant = match (self.ancestors(), other.ancestors()) {
-            (_, Some(ancestors)) if ancestors.runs().contains(&own.run) => true,
-            (Some(_), _) => false,
-            (None, _) => other.members.iter().any(|member| is_known(&member.name)),
-        };
-
+        let is_descendant = other.ancestors.runs().contains(&own.run);
         is_descendant && origin.epoch > self.epoch && self.loans_survive_in(other)
     }
 }
@@ -223,7 +215,7 @@ impl View {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::{Ancestors, Member, MemberState};
+    use crate::view::{Member, MemberState};
 
     const OWN: u64 = 1 << 60;
     const OTHER: u64 = 2 << 60;
@@ -258,18 +250,17 @@ mod tests {
         };
         let members = regs.iter().enumerate().map(member).collect();
         let view = View::new(epoch, Duration::from_secs(15), members).unwrap();
-        let ancestors = run.map(|_| Ancestors::default());
-        Arc::new(view.with_origin(run.map(origin)).with_ancestors(ancestors))
+        Arc::new(view.with_origin(run.map(origin)))
     }
 
     /// Returns the first view after a reset in `epoch`. Its member has a known name.
-    fn reset(epoch: u32, ancestors: Option<&[u64]>) -> Arc<View> {
+    fn reset(epoch: u32, ancestors: &[u64]) -> Arc<View> {
         let origin = Origin {
             run: 3 << 60,
             epoch,
             former_lease: Duration::from_secs(15),
         };
-        let ancestors = ancestors.map(|runs| runs.iter().copied().collect());
+        let ancestors = ancestors.iter().copied().collect();
         let view = View::clone(&view(None, epoch, &[4])).with_origin(Some(origin));
         Arc::new(view.with_ancestors(ancestors))
     }
@@ -364,7 +355,7 @@ mod tests {
 
     #[test]
     fn a_reset_cluster_is_followed_immediately_despite_a_stray_server() {
-        let reset = reset(7, Some(&[OTHER, OWN]));
+        let reset = reset(7, &[OTHER, OWN]);
         let met = [standalone(OTHER, 9), Arc::clone(&reset)];
         let verdict = cluster(OWN, 5).judge_survey(&met[0], &met, &met, NO_SILENCE);
         assert_eq!(verdict, SurveyVerdict::Follow(reset));
@@ -379,28 +370,19 @@ mod tests {
 
     #[test]
     fn a_known_name_and_a_higher_epoch_prove_no_descent() {
-        for ancestors in [None, Some(&[][..]), Some(&[OTHER])] {
+        for ancestors in [&[][..], &[OTHER]] {
             assert!(!follows_immediately(&cluster(OWN, 5), &reset(7, ancestors)));
         }
     }
 
     #[test]
-    fn a_client_of_an_older_cluster_follows_a_reset_without_ancestors() {
-        let known = View::clone(&cluster(OWN, 5)).with_ancestors(None);
-        assert!(follows_immediately(&known, &reset(7, None)));
-    }
-
-    #[test]
     fn a_descendant_of_an_earlier_view_is_not_followed() {
-        assert!(!follows_immediately(
-            &cluster(OWN, 7),
-            &reset(7, Some(&[OWN]))
-        ));
+        assert!(!follows_immediately(&cluster(OWN, 7), &reset(7, &[OWN])));
     }
 
     #[test]
     fn a_descendant_is_not_followed_while_its_ancestor_answers() {
-        let met = [reset(7, Some(&[OWN]))];
+        let met = [reset(7, &[OWN])];
         let verdict = cluster(OWN, 5).judge_survey(&met[0], &met, &[cluster(OWN, 5)], NO_SILENCE);
         assert_eq!(verdict, SurveyVerdict::Stay);
     }

@@ -162,8 +162,8 @@ impl Census<'_> {
     /// Returns `false` if another node may still believe that it is the only member of the
     /// lockspace.
     ///
-    /// A node that runs an earlier version does not make joining nodes wait for it. Instead it
-    /// checks for other members once per second, so it may notice this node late.
+    /// The result is `true` only if each other member is known to make joining nodes wait for it.
+    /// Any other member notices this node within one second.
     #[must_use]
     pub const fn others_have_noticed(&self) -> bool {
         self.others_have_noticed

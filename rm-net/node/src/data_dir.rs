@@ -111,17 +111,12 @@ struct StateFile {
     epoch: u32,
     lease_ms: u64,
     lent: bool,
-    /// Older versions do not write this field.
     lock: Option<LockIdentity>,
-    /// Older versions do not write this field.
     origin: Option<OriginValue>,
-    /// Older versions do not write this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ancestors: Vec<u64>,
-    /// Older versions do not write this field.
     #[serde(default)]
     lists_counters: bool,
-    /// Older versions do not write this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_waiting: bool,
 }
@@ -209,7 +204,7 @@ impl Store {
         Ok((store, former.trusted))
     }
 
-    /// Starts the list of counters from the saved ledgers, if an older version has stopped cleanly.
+    /// Starts the list of counters from the saved ledgers, if the directory has no list.
     fn list_saved_counters(&mut self) -> io::Result<()> {
         let saved = self.ledgers.as_ref().filter(|_| self.counters.is_none());
         let Some(names) = saved.and_then(CounterList::of_ledgers) else {

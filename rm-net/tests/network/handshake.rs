@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rm_core::id::ResourceKey;
 use rm_core::message::Message;
-use rm_core::session::packet::{Body, Hello};
+use rm_core::session::packet::{Body, Hello, Release};
 use rm_core::view::{Member, MemberState, View};
 use rm_net::{Client, ClientBuilder, Node};
 use rm_test_support::net::{Cluster, RW, Raw, all, grant, hello, item, until, welcome, within};
@@ -56,6 +56,22 @@ async fn relay_grants_a_prefetched_lock_in_one_round_trip() {
         .expect("started");
     drop(relay.rw_lock("other").write().await.expect("free"));
     assert_one_packet_suffices(&relay.local_addr().expect("it listens").to_string()).await;
+}
+
+#[tokio::test]
+async fn client_and_server_state_their_release() {
+    let cluster = Cluster::start().await;
+    let (_client, mut near) = intercept(Client::builder()).await;
+    let hello = near.hear().await.expect("a hello");
+    assert!(matches!(&hello, Body::Hello(it) if it.release == Release::CURRENT));
+
+    let mut far = Raw::connect(&cluster.endpoint).await;
+    far.say(hello).await;
+    let release = far.hear_until("the welcome", |body| match body {
+        Body::Welcome(welcome) => Some(welcome.release),
+        _ => None,
+    });
+    assert_eq!(release.await, Release::CURRENT);
 }
 
 #[tokio::test]

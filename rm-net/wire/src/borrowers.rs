@@ -1,7 +1,6 @@
 //! Encoding and decoding of borrower lists.
 //!
-//! An absent entry or summary covers every name, which is what earlier releases mean. Such values
-//! are omitted when they are sent.
+//! An absent entry or summary covers every name. Such values are omitted when they are sent.
 
 use bytes::Bytes;
 use rm_core::cluster::{

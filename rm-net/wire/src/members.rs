@@ -153,11 +153,10 @@ pub(super) fn role_out(role: NodeRole) -> i32 {
 
 pub(super) fn role_in(field: &'static str, value: i32) -> Result<NodeRole, WireError> {
     match pb::NodeRole::try_from(value) {
-        // Versions that predate clusters leave this field unspecified.
-        Ok(pb::NodeRole::Standalone | pb::NodeRole::Unspecified) => Ok(NodeRole::Standalone),
+        Ok(pb::NodeRole::Standalone) => Ok(NodeRole::Standalone),
         Ok(pb::NodeRole::Member) => Ok(NodeRole::Member),
         Ok(pb::NodeRole::Relay) => Ok(NodeRole::Relay),
-        Err(_) => Err(message_in::unknown(field, value)),
+        Ok(pb::NodeRole::Unspecified) | Err(_) => Err(message_in::unknown(field, value)),
     }
 }
 
@@ -174,12 +173,11 @@ pub(super) fn node_state_out(node_state: NodeState) -> i32 {
 
 pub(super) fn node_state_in(field: &'static str, value: i32) -> Result<NodeState, WireError> {
     match pb::Standing::try_from(value) {
-        // Versions that predate clusters leave this field unspecified.
-        Ok(pb::Standing::Active | pb::Standing::Unspecified) => Ok(NodeState::Active),
+        Ok(pb::Standing::Active) => Ok(NodeState::Active),
         Ok(pb::Standing::Gathering) => Ok(NodeState::Gathering),
         Ok(pb::Standing::Suspended) => Ok(NodeState::Suspended),
         Ok(pb::Standing::Leaving) => Ok(NodeState::Leaving),
         Ok(pb::Standing::Outside) => Ok(NodeState::Outside),
-        Err(_) => Err(message_in::unknown(field, value)),
+        Ok(pb::Standing::Unspecified) | Err(_) => Err(message_in::unknown(field, value)),
     }
 }

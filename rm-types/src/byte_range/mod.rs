@@ -15,9 +15,9 @@
 //! **Cancellation.** A request is its own future, and dropping it withdraws the request. Dropping
 //! an upgrade leaves the guard unchanged.
 //!
-//! **Limits.** A node can have at most [`GUARDS_MAX`] guards and waiting requests per lock, or 128
-//! if its server runs an older release. At most [`WAITING_MAX`] requests for different ranges can
-//! wait. [`CACHED_PIECES_MAX`] limits the unused ranges that a node keeps.
+//! **Limits.** A node can have at most [`GUARDS_MAX`] guards and waiting requests per lock. At most
+//! [`WAITING_MAX`] requests for different ranges can wait. [`CACHED_PIECES_MAX`] limits the unused
+//! ranges that a node keeps.
 //!
 //! **Cost.** Acquiring or releasing a range takes time logarithmic in the number of held ranges.
 //! While requests wait, a decision also takes time linear in the number of different waiting ranges

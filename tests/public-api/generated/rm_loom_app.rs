@@ -19,7 +19,6 @@ check!(fn f(a: &rm_loom::app::Node, b: impl AsRef<[u8]>) { let _: rm_types::Byte
 check!(fn f(a: &rm_loom::app::Node, b: impl AsRef<[u8]>) { let _: rm_types::PathLock = <rm_loom::app::Node>::path_lock(a, b); });
 check!(fn f(a: &rm_loom::app::Node, b: impl AsRef<[u8]>, c: u64) { let _: rm_types::Semaphore = <rm_loom::app::Node>::semaphore(a, b, c); });
 check!(fn f(a: &rm_loom::app::Node, b: impl IntoIterator<Item = rm_rwlock::LockSpec>) { let _: rm_rwlock::all::LockAll = <rm_loom::app::Node>::lock_all(a, b); });
-check!(fn f(a: &rm_loom::app::Node, b: impl IntoIterator<Item = rm_rwlock::Named>) { let _: rm_rwlock::all::LockAll = <rm_loom::app::Node>::lock_all(a, b); });
 check!(fn f(a: &rm_loom::app::Node, b: impl std::ops::AsyncFnOnce(rm_loom::app::Node) -> Result<(), Box<dyn std::error::Error>> + 'static) { <rm_loom::app::Node>::spawn(a, b); });
 check!(fn f(a: &rm_loom::app::Node, b: impl std::ops::AsyncFnOnce(rm_loom::app::Node) -> Result<(), Box<dyn std::error::Error>> + 'static) { <rm_loom::app::Node>::spawn_background(a, b); });
 check!(fn f(a: &rm_loom::app::Node, b: std::time::Duration) { let _: _ = <rm_loom::app::Node>::sleep(a, b); });

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rm_core::id::{Boot, LoanId, ResourceKey, Stamp, TypeId};
 use rm_core::message::Message;
-use rm_core::session::packet::{Body, Hello, Item, Packet, WIRE_VERSION};
+use rm_core::session::packet::{Body, Hello, Item, Packet, Release, WIRE_VERSION};
 use rm_core::session::{
     CreditorConfig, CreditorSession, LeaseTerms, Session, SessionEffect, SessionEffects, Ticket,
     Window,
@@ -89,6 +89,7 @@ impl Peer {
 fn open_session() -> Session {
     let hello = Hello {
         version: WIRE_VERSION,
+        release: Release::CURRENT,
         name: b"debtor".to_vec(),
         boot: Boot(2),
         ticket: Ticket::default(),

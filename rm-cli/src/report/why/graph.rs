@@ -2,8 +2,8 @@
 //!
 //! A request has an edge to each older request that it is queued behind, and to each holder that
 //! was asked to release the resource for that request. The edges are read from the same state that
-//! decides which requests are granted, at the servers and at the holders' own nodes. If a node runs
-//! an older version and does not report an edge, the edge is omitted, never guessed.
+//! decides which requests are granted, at the servers and at the holders' own nodes. If a node does
+//! not report an edge, the edge is omitted, never guessed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -400,8 +400,8 @@ fn is_detailed(view: &ResourceView, cache: &Entry) -> bool {
 }
 
 /// Returns the requests that caused credit to be recalled from `holder`'s node or from a relay
-/// above it. The holder's own node may not report these requests, because it runs an older version
-/// or has not yet received the recall.
+/// above it. The holder's own node may not report these requests, because it has not yet received
+/// the recall.
 fn recalled_through<'a>(view: &'a ResourceView, holder: &Entry) -> &'a [Order] {
     let mut debtors = of_kind(view, EntryKind::Caches);
     let debtor = debtors.find(|cache| is_below(holder, cache));

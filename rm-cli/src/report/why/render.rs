@@ -297,8 +297,7 @@ pub(super) fn advice(explanation: &Explanation, named: usize) -> Vec<String> {
     if blocking.is_empty() && graph.has_unexplained_wait() {
         lines.push(
             "check again shortly; 'rmctl status' shows whether a server has just started and \
-             is not granting locks yet, or runs an older version that does not report \
-             blockers"
+             is not granting locks yet"
                 .into(),
         );
     }

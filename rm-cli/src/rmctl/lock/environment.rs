@@ -172,9 +172,8 @@ pub(crate) fn portable_addresses(endpoints: &[String]) -> Vec<String> {
 /// Returns the resource type of the locks in `RM_LOCK`, or `None` if they are held in the null mode
 /// and so cannot protect a write.
 ///
-/// Older versions of `rmctl lock` do not set `RM_HOLDS`, so the type is inferred from `RM_MODE`. If
-/// `RM_HOLDS` is set, any lock that it does not list was added by a script and is treated as a
-/// read-write lock.
+/// If a script has unset `RM_HOLDS`, the type is inferred from `RM_MODE`. If `RM_HOLDS` is set, any
+/// lock that it does not list was added by a script and is treated as a read-write lock.
 pub(crate) fn innermost_type(calls: &[CallHolds]) -> Option<TypeId> {
     let mode = env::var("RM_MODE").unwrap_or_default();
     let is_mode = |name: &str| mode.eq_ignore_ascii_case(name);

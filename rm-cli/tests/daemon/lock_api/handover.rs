@@ -6,7 +6,7 @@ use rm_test_support::process::{Listening, Running, stdout};
 use serde_json::{Value, json};
 
 use super::fixture::{Api, new_hold};
-use super::kinds::{attempt, wait_for_b, writes};
+use super::kinds::{attempt, wait_for_b};
 use super::{assert_granted_only_after, fence, hold_with_deadline, is_free, start, start_at};
 
 const QUICK: [&str; 2] = ["--drain-timeout", "0"];
@@ -199,31 +199,6 @@ fn saved_state_contains_no_id() {
     let (hold, saved) = save(&json!({"name": "a", "label": "saved-label"}));
     assert!(saved.contains("saved-label"));
     assert!(!saved.contains(hold.rsplit('/').next().unwrap()));
-}
-
-/// Release 0.1.2 restores no hold if it finds another field, and leaves all locks blocked.
-#[test]
-fn only_a_plain_hold_is_saved_with_the_fields_of_0_1_2() {
-    let released = "body fence kept_until_nanos key label lease_ms lock loss mode name process \
-        received_nanos release_on_exit since_nanos timeout_ms type user";
-    for (body, is_plain) in [
-        (json!({"name": "a"}), true),
-        (json!({"name": "a", "capacity": 1}), false),
-        (writes(&["a"]), false),
-    ] {
-        let (_, saved) = save(&body);
-        let live = saved.split_once(r#""live":"#).unwrap().1;
-        let live = serde_json::Deserializer::from_str(live).into_iter().next();
-        let live: Value = live.unwrap().unwrap();
-
-        let objects = [&live[0], &live[0]["body"], &live[0]["lock"]];
-        let fields = objects
-            .iter()
-            .flat_map(|object| object.as_object().unwrap().keys());
-        let mut fields: Vec<_> = fields.map(String::as_str).collect();
-        fields.sort_unstable();
-        assert_eq!(fields.join(" ") == released, is_plain, "{fields:?}");
-    }
 }
 
 #[test]

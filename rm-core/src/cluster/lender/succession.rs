@@ -3,8 +3,7 @@
 //! A standalone server, or the last member of a cluster, has no other member to hand its ledgers
 //! to, so it [saves](Lender::save) them. The process that replaces it adds two synthetic views to
 //! its own history: one in which it was the only root, and one without a root. It treats the saved
-//! ledgers as its own copies from the first of these views. The ordinary handover then applies,
-//! even if the receiving members run older versions.
+//! ledgers as its own copies from the first of these views. The ordinary handover then applies.
 //!
 //! # Invariants
 //!

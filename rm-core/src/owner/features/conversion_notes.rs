@@ -8,8 +8,7 @@
 //! ```
 //!
 //! The short format implies an [exact](Increase::Exact) increase, and is used whenever it fits. An
-//! extended description travels in a field that releases before 0.1.3 discard, so they treat such a
-//! conversion as undescribed.
+//! extended description travels in a separate field.
 
 use std::sync::Arc;
 

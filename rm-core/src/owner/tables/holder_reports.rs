@@ -28,8 +28,7 @@ struct HolderReport<C> {
     scope: ReportScope<C>,
     /// Empty if the debtor has not answered yet, or has retracted its report.
     holders: Blockers,
-    /// The time from which the report ages, because its recall may have ended. A debtor of an older
-    /// release reports no change after that.
+    /// The time from which the report ages, because its recall may have ended.
     aging_since: Option<Time>,
 }
 

@@ -98,7 +98,7 @@ impl Domain {
             return **stated != StatedCapital::of(here());
         }
 
-        // The debtor assumes its default. Older versions do not state a long capital.
+        // The debtor assumes its default.
         let announced = &self.context().announced_capitals;
         match announced.other(from, item.type_id) {
             Some(default) => default != here(),

@@ -17,8 +17,8 @@ pub(in crate::runtime) struct ConnectQueue<R> {
     pub(super) claims: AtomicU64,
 }
 
-/// The use of a queued resource, from the most to the least urgent. An older root renews no loan
-/// before it has confirmed the claim, so the loans at the end of a long queue may expire.
+/// The use of a queued resource, from the most to the least urgent. A root may refuse to renew a
+/// loan before it has confirmed the claim, so the loans at the end of a long queue may expire.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::runtime) enum Urgency {
     /// The resource has a holder or a waiter.

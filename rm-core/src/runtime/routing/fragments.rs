@@ -25,7 +25,7 @@ use crate::session::packet::Item;
 const BUFFERED_BYTES_MAX: usize = 256 << 20;
 
 /// The escape bytes of a credit type that defines none. They are arbitrary, and long enough that no
-/// amount from an older release starts with them.
+/// encoded amount starts with them.
 const ESCAPE: &[u8] = b"\xff\x00\xfe\x9a\x4c\xd3\x71\xe8\x05\xb6\x2f\xc9\x83\x5e\xf1\xa7";
 
 /// Returns the escape bytes of `T`, or `None` if its amounts always fit in one message.

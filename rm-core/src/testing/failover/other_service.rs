@@ -1,8 +1,8 @@
 //! Another lock service, which answers at the addresses of crashed members.
 //!
 //! Each address has its own service, which imitates a reset of the cluster. Its view has a higher
-//! epoch and the member's name, and comes from the current release or from an older one. A node that
-//! adopts that view never gets a session again, so the simulation fails.
+//! epoch and the member's name, and may lack an origin or ancestors. A node that adopts that view
+//! never gets a session again, so the simulation fails.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -50,9 +50,9 @@ impl<T: ResourceType> World<T> {
         };
         let view = View::new(epoch, LEASE, vec![member]).ok()?;
         let (origin, ancestors) = match (index as u32 + process.incarnation) % 3 {
-            0 => (Some(origin), Some(Ancestors::from_iter([0]))),
-            1 => (Some(origin), None),
-            _ => (None, None),
+            0 => (Some(origin), Ancestors::from_iter([0])),
+            1 => (Some(origin), Ancestors::default()),
+            _ => (None, Ancestors::default()),
         };
         Some(Arc::new(view.with_origin(origin).with_ancestors(ancestors)))
     }

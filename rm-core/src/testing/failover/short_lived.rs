@@ -33,7 +33,7 @@ impl<T: ResourceType> World<T> {
             return Ok(());
         };
 
-        // An older root would grant such a prefetch, and then refuse the claim.
+        // A client claims the credit that it has borrowed, and must not prefetch that credit.
         let is_borrowed = |item: &Item| {
             let resource = self.keys.iter().position(|key| *key == item.key);
             resource.is_some_and(|resource| !live.handles[resource].trusted().0.is_empty())

@@ -151,7 +151,7 @@ fn claim_that_was_refused_to_a_relay_is_no_forced_release() {
     let lock = RwLock::new(&domain, "x");
     let guard = lock.try_write_cached().expect("all credit is cached");
 
-    // Released relays send this text.
+    // The text is part of the protocol.
     let reason = "the resource's new server had already reclaimed it, or has no record of it";
     let revocation = Message::Revoke {
         loan: LoanId {

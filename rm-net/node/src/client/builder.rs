@@ -208,8 +208,8 @@ impl ClientBuilder {
     /// With the default server lease, a client needs a lease of 8 s to survive one. After a
     /// failover or a server restart, a crashed client blocks its locks for the server's full lease.
     ///
-    /// A server never grants more than its own lease. A server that predates this option grants its
-    /// own lease, and the client logs a warning. [`Client::lease`] returns the granted duration.
+    /// A server never grants more than its own lease. [`Client::lease`] returns the granted
+    /// duration.
     #[must_use]
     pub const fn lease(mut self, lease: Duration) -> Self {
         self.lease = Some(lease);
@@ -240,7 +240,7 @@ impl ClientBuilder {
     /// The server also waits for the lease in these cases:
     ///
     /// - The process is paused, or only its connection was closed.
-    /// - A proxy is between the client and the server, or the server predates this option.
+    /// - A proxy is between the client and the server.
     /// - The client has created a DLM manager, whose persistent locks outlive their owners.
     /// - The server uses more than half of its file descriptors.
     /// - The server was restarted, and the client exited before it had reconnected.
@@ -265,8 +265,7 @@ impl ClientBuilder {
     /// file system, and until the next reboot. Give each client its own file.
     ///
     /// Both processes must connect with the same identity. A client that has created a DLM manager
-    /// leaves no proof, and a server that predates this option ignores the proof. The file contains
-    /// a secret, so the client restricts it to its owner.
+    /// leaves no proof. The file contains a secret, so the client restricts it to its owner.
     ///
     /// If the file is locked, [`connect`](Self::connect) waits for up to the connection timeout. A
     /// forked child of a crashed process keeps the lock until the child exits or calls `exec`.

@@ -10,8 +10,7 @@
 //! - 6a6f6273 0b7e9f42                    the counter was deleted or never written
 //! ```
 //!
-//! The list is valid only while `state.json` marks it as complete. Older versions ignore the list
-//! and drop that mark.
+//! The list is valid only while `state.json` marks it as complete.
 //!
 //! A list from a backup may lack names. A restored file that replaces the list does not match its
 //! first line. The file is named `counters-N`, and `N` rises with each change, so a restored file

@@ -5,8 +5,7 @@
 //! ensure that the file is loaded at most once:
 //!
 //! * A starting server empties and removes the file before it uses the content.
-//! * The file records its epoch. An older version that ignores the file still advances the epoch,
-//!   which invalidates the file.
+//! * The file records its epoch. Every start advances the epoch, which invalidates the file.
 //! * The file records the inode and creation time of the empty file `ledgers.seal`. Copying or
 //!   restoring the directory changes these values, but a file-system snapshot preserves them.
 //!

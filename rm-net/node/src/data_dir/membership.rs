@@ -5,8 +5,8 @@
 //! * `member.json` holds the member's registration and the identity of the directory's lock file. A
 //!   process that has locked the same file knows that the registered process has exited.
 //!
-//! `cluster.json` is written first. A directory that has only `member.json` is therefore from an
-//! older version, which recorded neither epoch nor lease.
+//! `cluster.json` is written first. A directory that has only `member.json` has therefore never
+//! recorded an epoch or a lease.
 
 #![cfg_attr(
     not(feature = "etcd"),
@@ -40,10 +40,10 @@ struct ClusterFile {
     founded: u32,
     lease_ms: u64,
     origin: Option<OriginValue>,
-    /// The origins of the replaced clusters. Older versions do not write this field.
+    /// The origins of the replaced clusters.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ancestors: Vec<u64>,
-    /// The advertised addresses of the members. Older versions do not write this field.
+    /// The advertised addresses of the members.
     #[serde(default)]
     addresses: Vec<String>,
 }
@@ -80,7 +80,6 @@ impl From<OriginValue> for Origin {
 struct RegistrationFile {
     format: u32,
     reg: u64,
-    /// Older versions do not write this field.
     lock: Option<LockIdentity>,
 }
 

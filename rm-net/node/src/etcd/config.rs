@@ -167,8 +167,8 @@ impl EtcdConfig {
     /// each other.
     ///
     /// The setting takes effect when the cluster has at least two members and all of them have it.
-    /// Older releases cannot join such a cluster. The node needs a data directory, and creates a
-    /// new cluster only after [`confirm_stopped`](Self::confirm_stopped).
+    /// The node needs a data directory, and creates a new cluster only after
+    /// [`confirm_stopped`](Self::confirm_stopped).
     #[must_use]
     pub const fn with_member_promises(mut self) -> Self {
         self.wants_promises = true;

@@ -3,11 +3,12 @@
 //! ```text
 //! .../view                        {"format":1,"epoch":3620160,"founded":3620158,"lease_ms":15000,"members":[
 //!                                   {"name":"a","reg":1234,"address":"10.0.0.1:7600","state":"full","weight":1}]}
-//! .../members/a/9f..3c-1          {"format":1,"address":"10.0.0.1:7600","weight":1,"lease_ms":15000,"state":"full"}
+//! .../members/a/9f..3c-1          {"format":1,"release":2000,"address":"10.0.0.1:7600","weight":1,"lease_ms":15000,"state":"full"}
 //! ```
 //!
 //! * `format` is 1, or 2 in a view whose members exchange promises. A reader rejects a format that
 //!   it does not know, and ignores unknown fields.
+//! * `release` is the [`Release`] of the record's node. It is absent if the node states none.
 //! * A record has `"promises":true` if its node is configured to exchange promises.
 //! * A record has `"uncontacted":true` until another machine has opened a session with its node.
 //! * A record may have `succeeds`, the run of an earlier process that its node has proved dead, and
@@ -19,14 +20,15 @@
 //! * `lease_ms` is the cluster's lease in milliseconds of real time.
 //! * A view may have an `origin`, such as `{"run":81985,"epoch":3620158,"former_lease_ms":0}`. It
 //!   identifies the view that founded or reset the cluster ([`rm_core::view::Origin`]).
-//! * `ancestors` lists the `run` of each origin that the cluster has replaced. Releases before 0.1.3
-//!   omit the field.
+//! * `ancestors` lists the `run` of each origin that the cluster has replaced. An absent list is
+//!   empty.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rm_core::coordination::{Record, RecordState};
 use rm_core::session::lease::LeaseTerms;
+use rm_core::session::packet::Release;
 use rm_core::view::{Ancestors, Member, MemberState, View};
 use serde::{Deserialize, Serialize};
 
@@ -36,8 +38,7 @@ use crate::error::etcd::CoordinatorError;
 
 /// The format version that this module writes.
 pub const FORMAT: u32 = 1;
-/// The format of a view with promises. Older releases reject it, because they would evict a member
-/// that relies on promises.
+/// The format of a view whose members exchange promises.
 const PROMISES_FORMAT: u32 = 2;
 /// Maximum size of a value in bytes. A longer value is treated as damaged, because even a view of
 /// 64 members with the longest names and addresses is smaller.
@@ -52,8 +53,8 @@ struct ViewValue {
     founded: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     origin: Option<OriginValue>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ancestors: Option<Vec<u64>>,
+    #[serde(default)]
+    ancestors: Vec<u64>,
     lease_ms: u64,
     members: Vec<MemberValue>,
 }
@@ -70,6 +71,8 @@ struct MemberValue {
 #[derive(Serialize, Deserialize)]
 struct RecordValue {
     format: u32,
+    #[serde(default)]
+    release: u32,
     address: String,
     weight: u32,
     lease_ms: u64,
@@ -121,7 +124,7 @@ pub fn of_view(view: &View) -> Vec<u8> {
         epoch: view.epoch(),
         founded: view.founded(),
         origin: view.origin().map(Into::into),
-        ancestors: view.ancestors().map(|ancestors| ancestors.runs().to_vec()),
+        ancestors: view.ancestors().runs().to_vec(),
         lease_ms: millis(view.lease()),
         members: members.collect(),
     })
@@ -154,7 +157,7 @@ pub fn to_view(value: &[u8]) -> Result<View, String> {
     let lease = Duration::from_millis(value.lease_ms);
     let view = View::new(value.epoch, lease, members).map_err(|error| error.to_string())?;
     let view = view.with_promises(value.format == PROMISES_FORMAT);
-    let view = view.with_ancestors(value.ancestors.map(Ancestors::from_iter));
+    let view = view.with_ancestors(Ancestors::from_iter(value.ancestors));
     let origin = value.origin.map(Into::into);
     Ok(view.founded_in(value.founded).with_origin(origin))
 }
@@ -164,6 +167,7 @@ pub fn to_view(value: &[u8]) -> Result<View, String> {
 pub fn of_record(record: &Record) -> Vec<u8> {
     to_json(&RecordValue {
         format: FORMAT,
+        release: Release::CURRENT.0,
         address: record.address.clone(),
         weight: record.weight,
         promises: record.wants_promises,
@@ -264,8 +268,8 @@ mod tests {
 
     #[test]
     fn view_round_trips() {
-        for runs in [None, Some(vec![]), Some(vec![u64::MAX, 7])] {
-            let view = view().with_ancestors(runs.map(Ancestors::from_iter));
+        for runs in [vec![], vec![u64::MAX, 7]] {
+            let view = view().with_ancestors(Ancestors::from_iter(runs));
             assert_eq!(to_view(&of_view(&view)), Ok(view));
         }
     }
@@ -278,18 +282,31 @@ mod tests {
     }
 
     #[test]
-    fn view_with_promises_has_a_format_that_older_releases_reject() {
+    fn view_with_promises_has_format_2() {
         let view = view().with_promises(true);
         assert!(of_view(&view).starts_with(br#"{"format":2,"#));
         assert_eq!(to_view(&of_view(&view)), Ok(view));
     }
 
     #[test]
-    fn view_with_promises_of_release_6f68bc45_is_read_and_written_unchanged() {
+    fn view_with_promises_of_release_6f68bc45_only_gains_its_ancestors() {
         let text = r#"{"format":2,"epoch":3676730,"founded":3676729,"origin":{"run":14450357345637406635,"epoch":3676729,"former_lease_ms":0},"lease_ms":15000,"members":[{"name":"a","reg":3,"address":"127.0.0.1:33073","state":"full","weight":1},{"name":"b","reg":6,"address":"127.0.0.1:34363","state":"full","weight":1}]}"#;
         let view = to_view(text.as_bytes()).expect("a view");
         assert_eq!(view.members().len(), 2);
-        assert_eq!(String::from_utf8_lossy(&of_view(&view)), text);
+        let written = String::from_utf8(of_view(&view)).expect("text");
+        assert_eq!(written.replace(r#""ancestors":[],"#, ""), text);
+    }
+
+    #[test]
+    fn values_of_release_87b2c61e_are_read() {
+        let view = br#"{"format":1,"epoch":3688229,"founded":3688228,"origin":{"run":4959504757057465513,"epoch":3688228,"former_lease_ms":0},"ancestors":[],"lease_ms":6000,"members":[{"name":"a","reg":2,"address":"127.0.0.1:35395","state":"full","weight":1},{"name":"b","reg":5,"address":"127.0.0.1:45039","state":"full","weight":1}]}"#;
+        assert_eq!(of_view(&to_view(view).expect("a view")), view);
+
+        let record =
+            br#"{"format":1,"address":"127.0.0.1:35395","weight":1,"lease_ms":6000,"state":"full"}"#;
+        let record = to_record(record).expect("a record");
+        assert_eq!(record.address, "127.0.0.1:35395");
+        assert!(!record.is_uncontacted);
     }
 
     #[test]
@@ -305,20 +322,18 @@ mod tests {
                 lease: LeaseTerms::default(),
                 state,
             };
-            assert_eq!(to_record(&of_record(&record)), Ok(record));
-        }
-    }
+            let value = of_record(&record);
+            assert_eq!(to_record(&value), Ok(record));
 
-    #[test]
-    fn node_of_an_older_release_counts_as_contacted() {
-        let stored = br#"{"format":1,"address":"x","weight":1,"lease_ms":15000,"state":"full"}"#;
-        assert!(!to_record(stored).expect("a record").is_uncontacted);
+            let value: serde_json::Value = serde_json::from_slice(&value).expect("JSON");
+            assert_eq!(value["release"], Release::CURRENT.0);
+        }
     }
 
     #[test]
     fn encoding_matches_the_documentation() {
         let text = String::from_utf8(of_view(&view())).expect("text");
-        let expected = r#"{"format":1,"epoch":5,"founded":3,"lease_ms":15000,"members":[{"name":"a","reg":7,"address":"10.0.0.1:7600","state":"full","weight":3},{"name":"b%2F%FF","reg":9,"address":"10.0.0.1:7600","state":"leaving","weight":3}]}"#;
+        let expected = r#"{"format":1,"epoch":5,"founded":3,"ancestors":[],"lease_ms":15000,"members":[{"name":"a","reg":7,"address":"10.0.0.1:7600","state":"full","weight":3},{"name":"b%2F%FF","reg":9,"address":"10.0.0.1:7600","state":"leaving","weight":3}]}"#;
         assert_eq!(text, expected);
     }
 

@@ -28,9 +28,6 @@ const LOG_TARGET: &str = "rm_net::objects::client";
 /// How long to wait for a server's `Welcome` message before trying another server.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for an object server's `Introduction` message after its `Welcome` message.
-///
-/// This timeout must expire before the first ping is sent. An older server would treat the ping as
-/// a protocol violation, and the client could then not report that the server is too old.
 const INTRODUCTION: Duration = Duration::from_secs(2);
 
 /// The object servers that a client knows, and its connections to them.
@@ -60,9 +57,6 @@ pub(super) struct ObjectServerLink {
     pub(super) node: String,
     /// The identity of the server's database.
     pub(super) server: ServerId,
-    /// Whether the server asks the client to confirm that its locks are still held before
-    /// committing a fenced transaction.
-    pub(super) confirms: bool,
     send_queue: SendQueue,
     next: AtomicU64,
     waiting: Arc<OpenRequests>,
@@ -386,8 +380,8 @@ impl ObjectClient {
             Ok(Err(_)) => return Err(format!("the server at {address} closed the connection")),
             Err(_) => {
                 return Err(format!(
-                    "the server at {address} did not offer its objects in time: it is unresponsive, \
-                     runs an older version or was built without object support"
+                    "the server at {address} did not offer its objects in time: it is unresponsive \
+                     or was built without object support"
                 ));
             }
         };
@@ -395,7 +389,6 @@ impl ObjectClient {
         let link = Arc::new(ObjectServerLink {
             node: introduction.node,
             server,
-            confirms: introduction.confirms,
             send_queue,
             next: AtomicU64::new(1),
             waiting,

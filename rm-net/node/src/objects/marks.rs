@@ -119,8 +119,7 @@ impl Client {
     /// without changing any object.
     ///
     /// Afterward, those servers refuse transactions from all earlier holders. This includes
-    /// transactions that are not checked with the lock service, such as those from older client
-    /// versions.
+    /// transactions that are not checked with the lock service.
     ///
     /// # Errors
     /// Fails in the same cases as a transaction that is fenced by `holds`.

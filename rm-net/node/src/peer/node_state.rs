@@ -192,7 +192,7 @@ impl SharedNodeState {
     #[inline]
     pub(crate) fn packet(&self, epoch: u32, body: Body) -> Packet {
         let (stamp, wall_nanos) = match (&body, self.domain()) {
-            // Older servers refuse a hello whose timestamp is far ahead of their clock.
+            // A hello has no timestamp, because the debtor does not follow the service time yet.
             (Body::Hello(_), _) | (_, None) => (Stamp(0), 0),
             (
                 Body::Welcome(_)

@@ -173,7 +173,7 @@ impl Peer {
     /// Processes the epoch and the clock readings of a packet.
     #[inline]
     fn on_header(&self, now: Time, packet: &Packet, handler: &mut dyn Handler) {
-        // Servers of earlier releases send no wall-clock time, and their timestamp may be old.
+        // The timestamp of a packet without a wall-clock time may be old.
         if packet.wall_nanos != 0 && !self.is_creditor() {
             self.node_state.follow(packet.stamp);
         }

@@ -6,8 +6,7 @@ pub(crate) const OPERATOR_PREFIX: &str = "operator@";
 /// The name under which a member checks that it can reach a joining server. That server does not
 /// know the names of the members yet.
 pub(crate) const MEMBER_PROBE: &str = "member@";
-/// The reason in the `Bye` with which a server confirms a complete drain to its operators. Releases
-/// before 0.1.3 never send it.
+/// The reason in the `Bye` with which a server confirms a complete drain to its operators.
 pub(crate) const DRAIN_COMPLETE: &str = "the drain is complete";
 /// The name prefix that identifies a connection to an object server.
 pub(crate) const OBJECTS_PREFIX: &str = "objects@";

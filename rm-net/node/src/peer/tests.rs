@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rm_core::id::Boot;
-use rm_core::session::packet::{Hello, WIRE_VERSION};
+use rm_core::session::packet::{Hello, Release, WIRE_VERSION};
 use rm_core::session::{CreditorConfig, CreditorSession, LeaseTerms};
 use rm_wire::frame::PacketCodec;
 use tokio::io::AsyncReadExt as _;
@@ -89,6 +89,7 @@ fn accept() -> (Arc<NodeContext>, Hello, Arc<Peer>) {
     let context = NodeContext::new("server", executor);
     let hello = Hello {
         version: WIRE_VERSION,
+        release: Release::CURRENT,
         name: b"debtor".to_vec(),
         boot: Boot(2),
         ticket: context.ticket,

@@ -1,5 +1,5 @@
 //! Tracks clients with skewed wall clocks in order to warn operators. A wrong clock can reject
-//! valid certificates, and it reorders the requests of clients that predate the service time.
+//! valid certificates.
 //!
 //! Each client sends its wall clock time with its lease renewals. Its request timestamps would not
 //! reveal the skew, because they follow the highest timestamp that the client has seen.

@@ -4,8 +4,7 @@
 //! becomes readable when nothing can use the client's locks anymore. Usually it is a pidfd of the
 //! client's process. A client that guards other processes passes an eventfd instead.
 //!
-//! A proxy that copies bytes does not forward the descriptor, and older servers discard it. The
-//! lease then applies as usual.
+//! A proxy that copies bytes does not forward the descriptor. The lease then applies as usual.
 
 use std::sync::{Arc, Mutex};
 

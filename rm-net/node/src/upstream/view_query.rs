@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rm_core::id::Stamp;
-use rm_core::session::packet::{Body, Hello, HelloOptions, Packet, WIRE_VERSION};
+use rm_core::session::packet::{Body, Hello, HelloOptions, Packet, Release, WIRE_VERSION};
 use rm_core::view::View;
 use rm_wire::frame::PacketCodec;
 use tokio_util::codec::{Decoder as _, Encoder as _};
@@ -75,6 +75,7 @@ pub(crate) async fn query(
     // The session number 0 marks a request for the view.
     let hello = Hello {
         version: WIRE_VERSION,
+        release: Release::CURRENT,
         name: name.into(),
         boot: context.incarnation.boot,
         ticket: context.ticket,

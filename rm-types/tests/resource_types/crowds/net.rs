@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use rm_core::fake::FakeNetwork;
 use rm_core::id::{Boot, Incarnation, NodeId, PeerId};
-use rm_core::message::{Grant, Message};
 use rm_core::owner::Settings;
 use rm_core::runtime::{AcquireError, Domain, DomainSettings, Host, LeaseDeadline, Role};
 use rm_core::session::packet::Item;
@@ -101,8 +100,6 @@ pub(super) struct Net {
     pub(super) nodes: Vec<Domain>,
     /// Each node's handle of the semaphore `slots`.
     pub(super) slots: Vec<Semaphore>,
-    /// The nodes that neither send nor receive the fields that 0.1.5 lacks.
-    pub(super) released: Vec<usize>,
     links: Vec<Link>,
     register: fn(Domain) -> Domain,
 }
@@ -125,7 +122,6 @@ impl Net {
             hosts: Vec::new(),
             nodes: Vec::new(),
             slots: Vec::new(),
-            released: Vec::new(),
             links: Vec::new(),
             register,
         };
@@ -174,17 +170,7 @@ impl Net {
 
     /// Hands the state of a relay without local requests over to a new process.
     pub(super) fn restart(&mut self, relay: usize) {
-        let mut saved = self.nodes[relay].save().expect("no claim is pending");
-
-        // A released successor reads saved increments as totals. The saved steps keep their flag,
-        // because that successor would see no difference between them and its own steps.
-        if self.released.contains(&relay) {
-            for (_, item) in &mut saved.entries {
-                if matches!(item.message, Message::Want(_)) {
-                    clear_new_fields(item);
-                }
-            }
-        }
+        let saved = self.nodes[relay].save().expect("no claim is pending");
 
         let successor = self.start_node(relay);
         let debtors = self.links.iter().filter(|link| link.creditor == relay);
@@ -221,12 +207,8 @@ impl Net {
     }
 
     /// Delivers `item`, which was sent to `peer`.
-    pub(super) fn deliver(&self, peer: PeerId, mut item: Item) {
+    pub(super) fn deliver(&self, peer: PeerId, item: Item) {
         let (to, from) = self.network.address(peer).expect("no session ends");
-        let (sender, _) = self.network.address(from).expect("no session ends");
-        if self.released.contains(&to) || self.released.contains(&sender) {
-            clear_new_fields(&mut item);
-        }
         let outcome = self.nodes[to].deliver(from, item);
         outcome.expect("no peer misbehaves");
     }
@@ -309,18 +291,5 @@ fn incarnation(node: usize) -> Incarnation {
     Incarnation {
         node: NodeId::of_name(format!("node-{node}").as_bytes()),
         boot: Boot(1),
-    }
-}
-
-fn clear_new_fields(item: &mut Item) {
-    match &mut item.message {
-        Message::Want(want) => want.is_increment = false,
-        Message::Grant(Grant { steps, .. }) | Message::Recall { steps, .. } => {
-            for step in steps {
-                step.accepts_increments = false;
-                step.asks_for_holders = false;
-            }
-        }
-        _ => {}
     }
 }

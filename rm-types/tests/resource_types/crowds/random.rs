@@ -1,8 +1,7 @@
 //! Random queues for one semaphore, in trees of relays.
 //!
-//! Requests have weights, priorities and timeouts, and are canceled. Relays restart, a client shuts
-//! down, and some nodes imitate 0.1.5. `RM_SEED=n` sets the first seed, and `RM_SEEDS=n` the number
-//! of runs of each test.
+//! Requests have weights, priorities and timeouts, and are canceled. Relays restart, and a client
+//! shuts down. `RM_SEED=n` sets the first seed, and `RM_SEEDS=n` the number of runs of each test.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -86,12 +85,7 @@ impl Run {
             Length::Long => random.pick(&[100, 200, 400]),
         };
 
-        // Links with released nodes have the message storms of totals, so their queues are short.
-        let mut net = Net::new(creditors, permits);
-        if length == Length::Short && random.one_in(3) {
-            net.released.push(random.index(net.nodes.len()));
-        }
-
+        let net = Net::new(creditors, permits);
         let mut holders = Vec::new();
         while holders.len() < permits as usize {
             let share = 1 + random.index(permits as usize / 3);
@@ -269,7 +263,7 @@ impl Run {
             self.released.insert(holder.label, action);
         }
 
-        if self.delivery == Delivery::Settled && count == 1 && self.net.released.is_empty() {
+        if self.delivery == Delivery::Settled && count == 1 {
             self.settle();
             let is_held = |label: &String| self.holders.iter().any(|it| it.label == *label);
             let served = before.iter().filter(|(_, label)| is_held(label));

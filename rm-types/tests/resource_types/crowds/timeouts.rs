@@ -230,15 +230,12 @@ fn fast_handovers_cause_no_report() {
 }
 
 #[test]
-fn timeout_names_a_lasting_holder_across_releases() {
-    for released in [vec![], vec![0], vec![1], vec![2]] {
-        let mut net = Net::new(&[0, 0, 0], 10);
-        net.released = released;
-        let _permit = net.granted(net.slots[1].acquire_owned(10).label("export"));
-        let _waiting = net.queue([2, 3].repeat(3));
-        let error = net.denied(net.slots[2].acquire_owned(1).timeout(ms(200)));
-        assert_eq!(labels(&error), ["export"]);
-    }
+fn timeout_names_a_lasting_holder() {
+    let net = Net::new(&[0, 0, 0], 10);
+    let _permit = net.granted(net.slots[1].acquire_owned(10).label("export"));
+    let _waiting = net.queue([2, 3].repeat(3));
+    let error = net.denied(net.slots[2].acquire_owned(1).timeout(ms(200)));
+    assert_eq!(labels(&error), ["export"]);
 }
 
 /// The server has reserved two permits for a larger request when a small one times out.

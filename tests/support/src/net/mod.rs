@@ -26,7 +26,9 @@ pub use self::client::{
     background_reads, connect, connect_with, defaults, long_cache, short_lease,
 };
 pub use self::cluster::Cluster;
-pub use self::packets::{RW, all, credit, give_back, grant, hello, item, order, want, welcome};
+pub use self::packets::{
+    RW, all, credit, give_back, grant, hello, item, order, unsupported_welcome, want, welcome,
+};
 pub use self::raw::Raw;
 pub use crate::process::TIMEOUT;
 

@@ -145,7 +145,7 @@ fn walk(command: i32, interrupted: &BTreeSet<i32>) -> Vec<(i32, Evidence)> {
     found
 }
 
-/// Recognizes `setsid JOB &`, which release 0.1.1 recommended for a job that must survive.
+/// Recognizes `setsid JOB &`, which starts a job that must survive.
 ///
 /// The session of `leader` is detached if `shell` has started it with `&`, and is not in `wait`.
 /// State that both processes have inherited is no evidence. Returns `None` if there is no evidence,

@@ -6,9 +6,6 @@ use serde::{Deserialize, Serialize};
 use crate::rmd::http::routes::HttpReply;
 
 /// The body of `PUT /v1/holds/ID`, which is also saved in the handover file.
-///
-/// An agent refuses a request or a handover with an unknown field. Fields that release 0.1.2 does not
-/// know are therefore saved only if they are set.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub(super) struct HoldBody {
@@ -19,11 +16,8 @@ pub(super) struct HoldBody {
     pub(super) lease_ms: Option<u64>,
     pub(super) timeout_ms: Option<u64>,
     pub(super) release_on_exit: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) capacity: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) units: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) locks: Option<Vec<ListedLock>>,
 }
 

@@ -49,7 +49,7 @@ struct SavedLock {
     since_nanos: u64,
     loss: Option<HoldLoss>,
     /// The tokens of the locks after the first, in the order of their acquisition.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     further_fences: Vec<u64>,
 }
 

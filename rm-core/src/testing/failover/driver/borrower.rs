@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::super::extras::{Release, drop_increment_offer, is_idle_recall};
+use super::super::extras::{Release, is_idle_recall};
 use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
 use super::backlog::{BALLAST, other_claims};
@@ -65,7 +65,6 @@ pub(in crate::testing::failover) struct Borrowing {
     /// The longest lease that the client wants.
     pub(crate) lease: Option<Duration>,
     pub(crate) release: Release,
-    pub(crate) knows_increments: bool,
     pub(crate) backlog: Backlog,
     /// The client in which the callers run, if this borrower is a relay.
     pub(crate) relayed: Option<RelayedClient>,
@@ -104,7 +103,6 @@ impl Borrowing {
             goes_idle: false,
             lease: None,
             release: Release::Current,
-            knows_increments: true,
             awaited: BTreeMap::new(),
             deferred: Vec::new(),
             backlog: Backlog::default(),
@@ -419,15 +417,12 @@ impl Borrowing {
         &self,
         root: RootId,
         peer: PeerId,
-        mut item: Item,
+        item: Item,
         out: &mut Outbox,
     ) -> Result<(), Fault> {
         out.on_answer(&item);
         if is_idle_recall(&item.message) {
             out.count("idle recall");
-        }
-        if !self.knows_increments {
-            drop_increment_offer(&mut item.message);
         }
 
         let (type_id, key) = (item.type_id, item.key.clone());

@@ -107,35 +107,23 @@ impl Outbox {
     }
 
     /// Records a message that a root receives from `debtor`.
-    fn on_request(
-        &mut self,
-        debtor: Incarnation,
-        item: &Item,
-        knows_increments: bool,
-    ) -> Result<(), Fault> {
+    fn on_request(&mut self, debtor: Incarnation, item: &Item) {
         let sender = (debtor, item.key.clone());
         match &item.message {
             Message::Want(want) if want.is_increment => {
-                if !knows_increments {
-                    return Err(Fault("an older root receives an increment".into()));
-                }
                 self.count("increment");
                 self.incrementing.insert(sender);
             }
             Message::Want(_) => _ = self.incrementing.remove(&sender),
             Message::Claim(claim) => {
                 if self.incrementing.remove(&sender) {
-                    self.count(match knows_increments {
-                        true => "move during increments",
-                        false => "move to an older root during increments",
-                    });
+                    self.count("move during increments");
                 }
                 let event = ClaimEvent::Received(claim.clone());
                 self.claims.push((item.key.clone(), event));
             }
             _ => {}
         }
-        Ok(())
     }
 
     pub(super) fn note(&mut self, words: impl FnOnce() -> String) {

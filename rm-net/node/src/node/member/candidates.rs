@@ -76,8 +76,7 @@ impl ClusterMember {
         };
 
         let cause = match tokio::time::timeout(ATTEMPT_TIMEOUT, attempt).await {
-            // This is how every release answers before it has joined. Only an older release gives
-            // this answer without checking that it is the candidate.
+            // This is how the candidate answers before it has joined.
             Ok(Ok(Body::Refuse {
                 code: RefuseCode::Stopping,
                 ..

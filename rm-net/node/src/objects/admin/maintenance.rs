@@ -29,8 +29,6 @@ pub struct DatabaseStatus {
 pub enum MaintenanceError {
     /// The server cannot be reached or did not answer in time.
     Unreachable(CommitError),
-    /// The server is too old to support the request.
-    Unsupported,
     /// The access rules forbid the request. Contains the server's message.
     NotAllowed(String),
     /// The server rejected the request. Contains the server's message.
@@ -111,9 +109,8 @@ impl ObjectAdmin {
         match answer.map_err(MaintenanceError::Unreachable)? {
             Answer::Maintenance(reply) => reply.reply.ok_or(MaintenanceError::UnexpectedAnswer),
             Answer::Failure(failure) => Err(match failure.code() {
-                Code::Invalid => MaintenanceError::Unsupported,
                 Code::NotAllowed => MaintenanceError::NotAllowed(failure.text),
-                Code::Rejected => MaintenanceError::Rejected(failure.text),
+                Code::Invalid | Code::Rejected => MaintenanceError::Rejected(failure.text),
                 _ => MaintenanceError::Unavailable(failure.text),
             }),
             _ => Err(MaintenanceError::UnexpectedAnswer),

@@ -1,23 +1,22 @@
 //! Journal slots. A slot is the pair of objects that stores one entity's journal entry.
 //!
-//! Every version of this library reads and writes the *primary* key, `op/ENTITY`, but a user may
-//! have stored an ordinary object under that key. The *reserve* key is a fallback for that case. It
-//! is the primary key followed by [`RESERVE_SUFFIX`], so the same access rules apply to both keys.
+//! An entry is normally stored under the *primary* key, `op/ENTITY`, but a user may have stored an
+//! ordinary object under that key. The *reserve* key is a fallback for that case. It is the primary
+//! key followed by [`RESERVE_SUFFIX`], so the same access rules apply to both keys.
 //!
 //! | Primary | Reserve | Location of the entity's entry |
 //! |---|---|---|
-//! | entry | copy, or nothing | the primary, which an older release may have updated without the reserve |
+//! | entry | copy, or nothing | the primary, even if the copy differs |
 //! | user's object | entry | the reserve, because the user's object existed first |
 //! | user's object | copy | the reserve, because a user has overwritten the primary |
 //! | nothing | entry | the reserve, because the user's object was deleted |
-//! | nothing | copy | none, because an older release has removed the entry from the primary |
+//! | nothing | copy | none, because the entry was removed from the primary |
 //!
 //! This module only decides what to write. Every [`CellWrite`] is conditional on the object's
 //! current version, so it never overwrites a user's concurrent write.
 //!
-//! Older releases do not check the journal for shared entities, and they overwrite a user's object
-//! at the primary key. A copy that such a release leaves behind becomes an entry again if a user
-//! later creates an object at the primary key. `rmctl op end` removes that entry.
+//! A copy without its entry becomes an entry again if a user later creates an object at the primary
+//! key. `rmctl op end` removes that entry.
 
 use rm_txn::Version;
 
@@ -30,8 +29,7 @@ pub(crate) const JOURNAL_PREFIX: &[u8] = b"op/";
 /// Suffix that turns a primary key into its reserve key.
 pub(super) const RESERVE_SUFFIX: &[u8] = b"\0entry";
 
-/// Prefix that marks a value as a backup copy of an entry. Older releases do not use reserve keys,
-/// and the prefix keeps them from treating the copy as an entry.
+/// Prefix that marks a value as a backup copy of an entry.
 const COPY_PREFIX: &[u8] = b"copy ";
 
 /// The two journal objects of one entity, in the state in which they were last read.
@@ -116,9 +114,8 @@ impl JournalSlot {
         });
     }
 
-    /// Returns the entity's entries. There is normally at most one. There are two if an older
-    /// release, which ignores reserve keys, wrote to the primary key while the reserve key held an
-    /// entry.
+    /// Returns the entity's entries. There is normally at most one. There are two if the primary
+    /// key was written while the reserve key held an entry.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (OperationId, &JournalEntry)> {
         self.cells().filter_map(|cell| match &cell.content {
             CellContent::Entry(id, entry) => Some((*id, entry)),

@@ -80,17 +80,10 @@ impl CommitProgress<'_> {
     }
 
     async fn submit(&mut self, link: &ObjectServerLink) -> TryResult {
-        // An older coordinator does not ask the client to confirm its locks, so check that they are
-        // still held just before submitting.
-        if !link.confirms
-            && let Err(error) = self.check_holds().await
-        {
-            return self.abort(link, error).await;
-        }
         loop {
             let left = self.until.saturating_duration_since(Instant::now());
             let run = self.transaction.to_wire(self.asked, left);
-            let commits = !(run.needs_confirmation && link.confirms);
+            let commits = !run.needs_confirmation;
             let is_first = self.asked.is_none();
             self.asked.get_or_insert(link.server);
             let confirmation = match self.ask(link, Question::Run(run), commits).await? {

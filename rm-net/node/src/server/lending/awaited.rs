@@ -81,8 +81,8 @@ impl Server {
         Some(list)
     }
 
-    /// Returns the name of a listed process. The lists of earlier releases have no names, but the
-    /// process may still have a session with this server.
+    /// Returns the name of a listed process. The list may lack the name, but the process may still
+    /// have a session with this server.
     fn name_of_borrower(&self, incarnation: Incarnation, entry: &BorrowerEntry) -> String {
         if !entry.node_name.is_empty() {
             return entry.node_name.to_string();

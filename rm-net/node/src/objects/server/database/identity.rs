@@ -15,8 +15,7 @@
 //! Only peers can detect a blank directory or a file system that was rolled back.
 //!
 //! - A server with an empty database waits up to 2 s for its peers. If none that knows its name
-//!   answers, it starts at version 1, and suspends its objects when such a peer returns. Peers of
-//!   older releases report nothing.
+//!   answers, it starts at version 1, and suspends its objects when such a peer returns.
 //! - A peer learns a server's highest version only in a transaction that involves both. A copy goes
 //!   undetected if it lacks only later single-server transactions, or a commit whose acknowledgment
 //!   never arrived.
@@ -352,7 +351,7 @@ impl Log {
 
     /// Returns the recorded database identity of each other server, by server name.
     pub(crate) fn owners(&self) -> rusqlite::Result<BTreeMap<String, OwnerRecord>> {
-        // Older versions recorded their peers only in the `places` table.
+        // A stored database may list a peer only in the `places` table.
         let sql = "SELECT node, home, generation, version FROM owners UNION ALL
                    SELECT node, home, 0, 0 FROM places
                    WHERE address != '' AND node NOT IN (SELECT node FROM owners)";

@@ -21,7 +21,7 @@ impl Log {
     pub(super) fn load_outcomes(&mut self) -> rusqlite::Result<()> {
         self.horizon = self.meta::<i64>("horizon")?.unwrap_or(0).cast_unsigned();
         self.repair_horizon()?;
-        // Older versions list columns by name in their queries, so they ignore the added column.
+        // A stored database may lack this column.
         if !self.database.column_exists(None, "outcomes", "sums")? {
             self.database
                 .execute_batch("ALTER TABLE outcomes ADD COLUMN sums BLOB")?;
@@ -33,8 +33,8 @@ impl Log {
     }
 
     /// Resets the horizon (the timestamp up to which outcomes were discarded) if it is far in the
-    /// future. Older versions accepted lookups of transaction IDs with far-future timestamps, which
-    /// could advance the horizon until every transaction was refused.
+    /// future. A stored database may have such a horizon, with which every transaction would be
+    /// refused.
     fn repair_horizon(&mut self) -> rusqlite::Result<()> {
         let now = stamp_now().as_nanos();
         let ahead = u64::try_from(STAMP_AHEAD_MAX.as_nanos()).unwrap_or(u64::MAX);
