@@ -20,7 +20,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _, Registry, reload};
 
-use super::log_filter::LogFilter;
+use super::log_filter;
 use crate::args::LogFormat;
 use crate::io::exit::{Exit, Failure};
 
@@ -47,7 +47,7 @@ impl Logs {
     /// Fails if the filter is invalid, the writer thread cannot be started, or a logger is already
     /// installed.
     pub(crate) fn start(filter: &str, format: LogFormat) -> Result<Self, Failure> {
-        let (layer, handle) = reload::Layer::new(LogFilter::parse(filter)?.filter);
+        let (layer, handle) = reload::Layer::new(log_filter::parse(filter)?);
         let classes = stderr().is_terminal() && env::var_os("NO_COLOR").is_none();
         available(1)
             .map_err(|error| Failure::system("cannot start a thread for the log", &error))?;
@@ -93,11 +93,10 @@ impl Logs {
     ///
     /// Fails if the filter is invalid. The current filter then stays in effect.
     pub(crate) fn change(&self, filter: &str) -> Result<(), Failure> {
-        let parsed = LogFilter::parse(filter)?;
-        parsed.check_words(filter)?;
+        let parsed = log_filter::parse(filter)?;
         let mut present = self.filter.lock().unpoisoned();
         self.handle
-            .reload(parsed.filter)
+            .reload(parsed)
             .map_err(|error| Failure::new(Exit::SYSTEM, format_args!("cannot log: {error}")))?;
         *present = filter.into();
         Ok(())

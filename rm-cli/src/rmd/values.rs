@@ -11,7 +11,7 @@ use std::path::Path;
 
 use rm_node::transport::Address;
 
-use super::log_filter::LogFilter;
+use super::log_filter;
 use super::settings::DaemonSettings;
 #[cfg(target_os = "linux")]
 use crate::args::LossPolicy;
@@ -20,7 +20,7 @@ use crate::io::exit::{Exit, Failure};
 /// Checks every setting that is in effect.
 pub(super) fn check(settings: &DaemonSettings) -> Result<(), Failure> {
     let args = &settings.args;
-    settings.locate("log", check_log(settings))?;
+    settings.locate("log", log_filter::parse(&args.log))?;
     for address in &args.listen {
         settings.locate("listen", parse_address(address))?;
     }
@@ -58,15 +58,6 @@ pub(super) fn check(settings: &DaemonSettings) -> Result<(), Failure> {
 
 fn invalid(error: impl Display, hint: &str) -> Result<(), Failure> {
     Err(Failure::new(Exit::CONFIG, error).hint(hint))
-}
-
-fn check_log(settings: &DaemonSettings) -> Result<(), Failure> {
-    let filter = LogFilter::parse(&settings.args.log)?;
-    // `RUST_LOG` may be meant for another program, so its unknown words only cause a warning.
-    if settings.is_from_environment("log") {
-        return Ok(());
-    }
-    filter.check_words(&settings.args.log)
 }
 
 fn parse_address(text: &str) -> Result<Address, Failure> {

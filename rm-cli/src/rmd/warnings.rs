@@ -9,7 +9,6 @@ use std::path::Path;
 
 use rm_dlm::counter::Width;
 
-use super::log_filter::LogFilter;
 use super::settings::{ADDRESSES, DaemonSettings, SettingSource};
 use super::values::literal_address;
 use crate::io::output::is_invisible;
@@ -64,7 +63,6 @@ pub(super) fn find(settings: &DaemonSettings) -> Vec<String> {
     found.unused_settings();
     found.unused_variables();
     found.relative_paths();
-    found.log_filter();
     found.literal_values();
     found.socket_modes();
     found.plain_text_peers();
@@ -164,21 +162,6 @@ impl SettingWarnings<'_> {
                 );
                 self.add(&setting.key, &text);
             }
-        }
-    }
-
-    fn log_filter(&mut self) {
-        let text = &self.settings.args.log;
-        let Ok(filter) = LogFilter::parse(text) else {
-            return;
-        };
-        if let Err(failure) = filter.check_words(text) {
-            let text = format!("{}; warnings and errors are logged", failure.error);
-            self.add("log", &text);
-        }
-        for target in &filter.unknown_targets {
-            let text = format!("{target:?} is not a log target of rmd, such as rm or rm_net");
-            self.add("log", &text);
         }
     }
 
