@@ -180,7 +180,7 @@ fn encrypted_key_gives_same_error_in_both_programs_and_check_config() {
         let told = stderr(&output);
         assert_eq!(code(&output), Some(78), "{told}");
         assert!(
-            told.contains("locked.key is unusable: its private key is encrypted"),
+            told.contains("locked.key is unusable") && told.contains("the key is encrypted"),
             "{told}"
         );
         assert!(told.contains("openssl pkey"), "{told}");

@@ -108,7 +108,7 @@ pub(super) fn own(
     let is_open = fs::metadata(key.resolved()).is_ok_and(|file| inode(&file).is_world_readable);
     let (cert, key) = (cert.given(), key.given());
     let parsed = PrivateKeyDer::from_pem_slice(&text);
-    let parsed = parsed.map_err(|_| useless(key, hints::no_key(&text, key)))?;
+    let parsed = parsed.map_err(|_| useless(key, hints::no_key(key)))?;
     let spans = check_chain_and_key(&chain, cert, &parsed, key, provider)?;
     Ok(OwnCertificate {
         chain,
@@ -201,7 +201,7 @@ fn certificates(path: &FixedPath) -> Result<Vec<CertificateDer<'static>>, TlsErr
     let all =
         all.map_err(|error| useless(file, format!("a certificate cannot be read: {error}")))?;
     match all.len() {
-        0 => Err(useless(file, hints::no_certificate(&text, file))),
+        0 => Err(useless(file, hints::no_certificate(file))),
         n if n > CERTIFICATES_MAX => {
             let why = format!("it holds more than {CERTIFICATES_MAX} certificates");
             Err(useless(file, why))

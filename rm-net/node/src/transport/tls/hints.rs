@@ -11,9 +11,6 @@ pub(super) const OTHER_KEY: &str = "its private key uses an unsupported algorith
  or RSA (2048 to 4096 bits) key, for example with 'openssl genpkey -algorithm EC -pkeyopt \
  ec_paramgen_curve:P-256', and a certificate for it";
 
-/// The first byte of DER data, including PKCS #12. PEM text does not start with it.
-const DER: u8 = 0x30;
-
 /// Returns the hint for a file that cannot be read.
 pub(super) fn unread(error: &io::Error) -> &'static str {
     match error.kind() {
@@ -47,89 +44,20 @@ pub(super) fn other_order(subject: &str, place: usize) -> String {
 }
 
 /// Returns the hint for a file that contains no certificate.
-pub(super) fn no_certificate(text: &[u8], file: &Path) -> String {
-    let labels = labels(text);
-    let has = |label: &str| labels.iter().any(|one| one.ends_with(label));
-    let file = file.display();
-
-    let but = if has("CERTIFICATE REQUEST") {
-        "but a certificate request: specify the certificate that your CA issued for it".into()
-    } else if has("TRUSTED CERTIFICATE") {
-        format!(
-            "but one with OpenSSL trust settings: 'openssl x509 -in {file} -out NEW.pem' \
-             removes them"
-        )
-    } else if has("PRIVATE KEY") {
-        "but a private key: specify the certificate file here, and this file as its key".into()
-    } else if has("PKCS7") {
-        format!(
-            "but PKCS #7: 'openssl pkcs7 -print_certs -in {file} -out NEW.pem' extracts the certificates"
-        )
-    } else if text.first() == Some(&DER) {
-        format!(
-            "but DER data: 'openssl x509 -inform der -in {file} -out NEW.pem' converts a \
-             certificate, and 'openssl pkcs12 -nokeys -in {file} -out NEW.pem' extracts one \
-             from a .p12 or .pfx"
-        )
-    } else {
-        return "it holds no certificate in PEM form, which begins with -----BEGIN CERTIFICATE-----: \
-         specify a file that does".into();
-    };
-
-    format!("it holds no certificate in PEM form, {but}")
+pub(super) fn no_certificate(file: &Path) -> String {
+    format!(
+        "it holds no certificate in PEM form, which begins with -----BEGIN CERTIFICATE-----: \
+         specify a file that does, or convert a certificate with 'openssl x509 -in {} -out NEW.pem'",
+        file.display()
+    )
 }
 
-/// Returns the hint for a file that contains no readable private key.
-pub(super) fn no_key(text: &[u8], file: &Path) -> String {
-    let labels = labels(text);
-    let has = |label: &str| labels.iter().any(|one| one.ends_with(label));
-    let file = file.display();
-
-    // The legacy PEM format marks encryption in a header line.
-    let is_encrypted = || {
-        let mut lines = text.split(|&byte| byte == b'\n');
-        lines.any(|line| {
-            line.starts_with(b"Proc-Type:") && line.trim_ascii_end().ends_with(b"ENCRYPTED")
-        })
-    };
-    if has("ENCRYPTED PRIVATE KEY") || is_encrypted() {
-        return format!(
-            "its private key is encrypted, and passphrases are not supported: 'openssl pkey \
-             -in {file} -out NEW.key' writes an unencrypted copy that only its owner can \
-             read"
-        );
-    }
-
-    let but = if has("OPENSSH PRIVATE KEY") {
-        "but an OpenSSH key: specify the key that the certificate was issued for".into()
-    } else if has("PRIVATE KEY") {
-        // Omit the parser's error message, which may quote a line of the key.
-        return "its private key is damaged: copy the whole file again, from -----BEGIN to the end of the line with -----END".into();
-    } else if has("CERTIFICATE") {
-        "but a certificate: specify its key file here".into()
-    } else if has("PUBLIC KEY") {
-        "but a public key: specify the private key file".into()
-    } else if text.first() == Some(&DER) {
-        format!(
-            "but DER data: 'openssl pkey -inform der -in {file} -out NEW.key' converts a \
-             key, and 'openssl pkcs12 -nocerts -nodes -in {file} -out NEW.key' extracts one \
-             from a .p12 or .pfx"
-        )
-    } else {
-        return "it holds no private key in PEM form, which begins with -----BEGIN PRIVATE KEY-----: \
-         specify a file that does".into();
-    };
-
-    format!("it holds no private key in PEM form, {but}")
-}
-
-/// Returns the labels of the sections in a PEM file.
-fn labels(text: &[u8]) -> Vec<&str> {
-    let lines = text.split(|&byte| byte == b'\n');
-    let labels = lines.filter_map(|line| {
-        let label = line.strip_prefix(b"-----BEGIN ")?;
-        let label = label.trim_ascii_end().strip_suffix(b"-----")?;
-        std::str::from_utf8(label).ok()
-    });
-    labels.collect()
+/// Returns the hint for a file that contains no readable private key. The hint omits the parser's
+/// error message, which may quote the key.
+pub(super) fn no_key(file: &Path) -> String {
+    format!(
+        "it holds no private key in PEM form, or the key is encrypted or damaged: specify another \
+         file, or decrypt and convert a key with 'openssl pkey -in {} -out NEW.key'",
+        file.display()
+    )
 }

@@ -106,7 +106,7 @@ fn encrypted_key_error_suggests_decrypting() {
     for key in [today, of_old] {
         let error = refused(&certificate.pem, key);
         assert!(
-            error.contains("a.key is unusable: its private key is encrypted"),
+            error.contains("a.key is unusable") && error.contains("the key is encrypted"),
             "{error}"
         );
         assert!(error.contains("openssl pkey -in"), "{error}");
@@ -133,25 +133,26 @@ fn wrong_file_type_is_reported_with_remedy() {
     let certificate = SelfSigned::new(&[], Some("a"));
     let (cert, key) = (certificate.pem, certificate.key);
     let part = |label: &str| format!("-----BEGIN {label}-----\nAAAA\n-----END {label}-----\n");
-    for (text, told) in [
-        (String::new(), "begins with -----BEGIN CERTIFICATE-----"),
-        (key.clone(), "but a private key"),
-        (part("CERTIFICATE REQUEST"), "but a certificate request"),
-        (part("TRUSTED CERTIFICATE"), "openssl x509 -in"),
-        (part("PKCS7"), "openssl pkcs7 -print_certs"),
-        ("0\u{1}".into(), "openssl x509 -inform der"),
+    for text in [
+        String::new(),
+        key.clone(),
+        part("CERTIFICATE REQUEST"),
+        part("TRUSTED CERTIFICATE"),
+        part("PKCS7"),
+        "0\u{1}".into(),
     ] {
         let error = refused(&text, &key);
-        assert!(error.contains("a.pem") && error.contains(told), "{error}");
+        assert!(error.contains("a.pem is unusable"), "{error}");
+        assert!(error.contains("openssl x509 -in"), "{error}");
     }
     for (text, told) in [
-        (String::new(), "begins with -----BEGIN PRIVATE KEY-----"),
-        (cert.clone(), "but a certificate"),
-        (part("PUBLIC KEY"), "but a public key"),
-        (part("OPENSSH PRIVATE KEY"), "but an OpenSSH key"),
-        (key[..key.len() / 2].into(), "is damaged"),
+        (String::new(), "no private key in PEM form"),
+        (cert.clone(), "no private key in PEM form"),
+        (part("PUBLIC KEY"), "no private key in PEM form"),
+        (part("OPENSSH PRIVATE KEY"), "no private key in PEM form"),
+        (key[..key.len() / 2].into(), "damaged"),
         (part("PRIVATE KEY"), "unsupported algorithm"),
-        ("0\u{1}".into(), "openssl pkey -inform der"),
+        ("0\u{1}".into(), "openssl pkey -in"),
     ] {
         let error = refused(&cert, &text);
         assert!(error.contains("a.key") && error.contains(told), "{error}");
