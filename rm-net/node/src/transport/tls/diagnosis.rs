@@ -238,12 +238,6 @@ fn utc(seconds: u64) -> String {
         return format!("Unix time {seconds}");
     };
     let moment = moment.to_datetime();
-    format!(
-        "{}-{:02}-{:02} {:02}:{:02} UTC",
-        moment.year(),
-        u8::from(moment.month()),
-        moment.day(),
-        moment.hour(),
-        moment.minute()
-    )
+    let (date, hour, minute) = (moment.date(), moment.hour(), moment.minute());
+    format!("{date} {hour:02}:{minute:02} UTC")
 }
