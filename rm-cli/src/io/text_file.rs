@@ -2,7 +2,7 @@
 //! to be the wrong file.
 
 use std::fmt::Display;
-use std::io::Read as _;
+use std::io::{ErrorKind, Read as _};
 use std::path::Path;
 
 use super::exit::{Exit, Failure};
@@ -19,6 +19,8 @@ pub(crate) fn line_of(text: &str, at: usize) -> usize {
 /// Reads the whole file. In error messages, `what` describes the contents and `hint` explains how
 /// to specify another file.
 ///
+/// The text keeps its byte order mark and its line endings. The TOML parser accepts both.
+///
 /// # Errors
 ///
 /// Fails if the file cannot be read, is not valid UTF-8 or is too large.
@@ -28,21 +30,16 @@ pub(crate) fn read(path: &Path, what: &str, hint: &str) -> Result<String, Failur
         Failure::new(Exit::CONFIG, error).hint(hint)
     };
     let file = std::fs::File::open(path).map_err(|error| unreadable(&error))?;
-    let mut bytes = Vec::new();
-    let read = file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
-    if read.map_err(|error| unreadable(&error))? as u64 > FILE_BYTES_MAX {
-        return Err(unreadable(&format_args!(
+    let (mut file, mut text) = (file.take(FILE_BYTES_MAX + 1), String::new());
+    match file.read_to_string(&mut text) {
+        // The limit can split a character, so the size is checked first.
+        _ if file.limit() == 0 => Err(unreadable(&format_args!(
             "the file is larger than {FILE_BYTES_MAX} bytes"
-        )));
+        ))),
+        Ok(_) => Ok(text),
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
+            Err(unreadable(&error).hint("save the file as UTF-8"))
+        }
+        Err(error) => Err(unreadable(&error)),
     }
-    String::from_utf8(bytes).map_err(|error| {
-        let line = 1 + error.as_bytes()[..error.utf8_error().valid_up_to()]
-            .iter()
-            .filter(|byte| **byte == b'\n')
-            .count();
-        unreadable(&format_args!("line {line} is not valid UTF-8")).hint(
-            "save the file as UTF-8: select the encoding in your editor, or use -Encoding \
-             utf8 in PowerShell",
-        )
-    })
 }

@@ -1,6 +1,7 @@
 //! Tests of `rmd` as a service: the settings file, signals, notifications to the service manager,
 //! and the log.
 
+mod encodings;
 mod settings;
 
 use std::net::{TcpListener, TcpStream};
