@@ -30,12 +30,12 @@ pub(crate) fn escape(bytes: &[u8], separators: &[char]) -> String {
 /// Decodes the output of [`escape`] or of [`readable`](super::output::readable).
 pub(crate) fn unescape(mut text: &[u8]) -> Result<Vec<u8>, &'static str> {
     const INVALID: &str = r"invalid escape: use \xNN, \n, \r, \t or \\";
-    let digit = |byte: &u8| char::from(*byte).to_digit(16).ok_or(INVALID);
+    let decode = |digits: [u8; 2]| hex::decode(digits).map_err(|_| INVALID);
     let mut bytes = Vec::with_capacity(text.len());
     loop {
         let (byte, rest) = match text {
             [] => return Ok(bytes),
-            [b'\\', b'x', high, low, rest @ ..] => ((digit(high)? << 4 | digit(low)?) as u8, rest),
+            [b'\\', b'x', high, low, rest @ ..] => (decode([*high, *low])?[0], rest),
             [b'\\', b'n', rest @ ..] => (b'\n', rest),
             [b'\\', b'r', rest @ ..] => (b'\r', rest),
             [b'\\', b't', rest @ ..] => (b'\t', rest),

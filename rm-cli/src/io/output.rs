@@ -7,6 +7,7 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
+pub(crate) use ::hex::encode as hex;
 pub(crate) use rm_core::access::is_invisible;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -196,15 +197,6 @@ pub(crate) fn describe_mode(mode: &str) -> String {
     } else {
         format!("to {mode}")
     }
-}
-
-/// Formats a name as hexadecimal bytes.
-pub(crate) fn hex(name: &[u8]) -> String {
-    let mut text = String::with_capacity(2 * name.len());
-    for byte in name {
-        write!(text, "{byte:02x}").expect("writing to a string cannot fail");
-    }
-    text
 }
 
 /// Formats a duration for display, using at most two units.

@@ -144,10 +144,7 @@ async fn explain(sampler: &mut Sampler, name: &str) -> String {
 }
 
 async fn explained(sampler: &mut Sampler, name: &str) -> Result<String, Failure> {
-    let bytes: Option<Vec<u8>> = (0..name.len())
-        .step_by(2)
-        .map(|at| u8::from_str_radix(name.get(at..at + 2)?, 16).ok())
-        .collect();
+    let bytes = hex::decode(name).ok();
     let key = bytes.and_then(|bytes| ResourceKey::new(&bytes).ok());
     let key = key.ok_or_else(|| {
         Failure::new(

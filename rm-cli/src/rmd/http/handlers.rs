@@ -367,13 +367,7 @@ pub(super) fn prefix(fields: &QueryFields) -> Result<Vec<u8>, BadField> {
 fn cursor(text: &[u8]) -> Option<(TypeId, ResourceKey)> {
     let text = std::str::from_utf8(text).ok()?;
     let (type_id, digits) = text.split_once(':')?;
-    if digits.len() % 2 != 0 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return None;
-    }
-    let pairs = (0..digits.len()).step_by(2);
-    let bytes = pairs.map(|at| u8::from_str_radix(&digits[at..at + 2], 16).ok());
-    let bytes: Option<Vec<_>> = bytes.collect();
-    let key = ResourceKey::new(&bytes?).ok()?;
+    let key = ResourceKey::new(&hex::decode(digits).ok()?).ok()?;
     Some((TypeId(type_id.parse().ok()?), key))
 }
 
