@@ -31,9 +31,10 @@ const LIBRARIES: [&str; 10] = [
 const CLIENT: &[&str] = LIBRARIES.split_last().unwrap().1;
 
 /// Dependencies of [`LIBRARIES`] that belong to features that the service does not enable.
-const UNUSED: [&str; 9] = [
+const UNUSED: [&str; 10] = [
     "futures-util",
     "opentelemetry",
+    "percent-encoding",
     "rusqlite",
     "shuttle",
     "tempfile",
