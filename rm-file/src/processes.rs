@@ -3,10 +3,11 @@
 //! The information may be incomplete, so it affects only messages and the order of requests.
 
 use std::fmt::Display;
-use std::fs;
+use std::fs::{self, read_to_string};
 use std::iter::successors;
-use std::path::Path;
 
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 use rustix::fs::{Dev, OFlags, major, minor};
 
 use crate::error::Holder;
@@ -19,19 +20,19 @@ const DESCRIPTORS_MAX: usize = 1_024;
 
 /// Returns the processes that hold a lock on the file.
 pub(crate) fn holders(file: FileId) -> Vec<Holder> {
-    let mut pids = pids_of(&read("/proc/locks").unwrap_or_default(), file);
+    let mut pids = pids_of(&read_to_string("/proc/locks").unwrap_or_default(), file);
     pids.sort_unstable();
     pids.dedup();
     let holders = pids.into_iter().map(|pid| Holder {
         pid,
-        program: read(format!("/proc/{pid}/comm")).map(|name| name.trim().to_owned()),
+        program: stat(pid).map(|stat| stat.comm),
     });
     holders.collect()
 }
 
 /// Returns `true` if the process is suspended by a signal.
 pub(crate) fn is_stopped(pid: u32) -> bool {
-    status(pid, "State:").is_some_and(|state| state.starts_with('T'))
+    stat(pid).is_some_and(|stat| stat.state == 'T')
 }
 
 /// Returns `true` if this process has inherited a lock on the file, or if an ancestor holds one.
@@ -40,22 +41,22 @@ pub(crate) fn is_stopped(pid: u32) -> bool {
 /// Only inode numbers are compared, because Btrfs and overlay file systems report different device
 /// numbers in `/proc` and to `stat`.
 pub(crate) fn may_run_under_lock((_, inode): FileId) -> bool {
-    let parent = |pid: &u32| status(pid, "PPid:")?.parse().ok();
-    let Some(first) = status("self", "PPid:") else {
+    let parent = |pid: &u32| Some(stat(pid)?.ppid.cast_unsigned());
+    let Some(first) = stat("self").map(|stat| stat.ppid.cast_unsigned()) else {
         return true;
     };
     // A close-on-exec descriptor was opened by this program, possibly for an unrelated thread.
     if locked_descriptors("self", inode).any(|flags| !flags.contains(OFlags::CLOEXEC)) {
         return true;
     }
-    let ancestors = successors(first.parse().ok(), parent).take_while(|pid| *pid != 0);
+    let ancestors = successors(Some(first), parent).take_while(|pid| *pid != 0);
     let ancestors: Vec<u32> = ancestors.take(ANCESTORS_MAX).collect();
     let has_descriptor = |pid: &u32| locked_descriptors(*pid, inode).next().is_some();
     if ancestors.iter().any(has_descriptor) {
         return true;
     }
     // The descriptors of other users are hidden, but their locks are listed.
-    let locks = read("/proc/locks").unwrap_or_default();
+    let locks = read_to_string("/proc/locks").unwrap_or_default();
     let mut locks = locks.lines().filter_map(ListedLock::parse);
     locks.any(|lock| lock.inode == inode && lock.pid.is_some_and(|pid| ancestors.contains(&pid)))
 }
@@ -65,7 +66,7 @@ fn locked_descriptors(process: impl Display, inode: u64) -> impl Iterator<Item =
     let entries = fs::read_dir(format!("/proc/{process}/fdinfo"));
     let entries = entries.into_iter().flatten().take(DESCRIPTORS_MAX);
     entries.filter_map(move |entry| {
-        let info = read(entry.ok()?.path())?;
+        let info = read_to_string(entry.ok()?.path()).ok()?;
         let mut locks = fields(&info, "lock:").filter_map(ListedLock::parse);
         locks.find(|lock| lock.inode == inode)?;
         let flags = u32::from_str_radix(fields(&info, "flags:").next()?, 8).ok()?;
@@ -101,20 +102,14 @@ impl<'a> ListedLock<'a> {
     }
 }
 
-fn status(process: impl Display, name: &str) -> Option<String> {
-    let status = read(format!("/proc/{process}/status"))?;
-    fields(&status, name).next().map(str::to_owned)
+fn stat(process: impl Display) -> Option<Stat> {
+    Stat::from_file(format!("/proc/{process}/stat")).ok()
 }
 
 /// Returns the rest of each line that starts with `name`.
 fn fields<'a>(text: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
     let values = text.lines().filter_map(move |line| line.strip_prefix(name));
     values.map(str::trim)
-}
-
-/// Reads a file that may contain a program name, which need not be UTF-8.
-fn read(path: impl AsRef<Path>) -> Option<String> {
-    Some(String::from_utf8_lossy(&fs::read(path).ok()?).into_owned())
 }
 
 #[cfg(all(test, target_os = "linux"))]

@@ -4,6 +4,11 @@
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
+use rustix::param::page_size;
+use rustix::time::{ClockId, clock_gettime};
+
 /// A snapshot of the process's resource usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Usage {
@@ -31,45 +36,28 @@ impl Usage {
 
     /// Returns the current usage. This reads from `/proc`, which does not block.
     pub(super) fn now() -> Self {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let mut usage = parse(&status);
-        usage.started = *STARTED;
-        let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-        usage.cpu = Duration::new(
-            u64::try_from(cpu.tv_sec).unwrap_or(0),
-            u32::try_from(cpu.tv_nsec).unwrap_or(0),
-        );
-        usage
+        let stat = Stat::from_file("/proc/self/stat").ok();
+        let (pages, virtual_bytes, threads) =
+            stat.map_or((0, 0, 0), |stat| (stat.rss, stat.vsize, stat.num_threads));
+        Self {
+            started: *STARTED,
+            cpu: Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default(),
+            resident_bytes: pages * page_size() as u64,
+            virtual_bytes,
+            threads: threads.unsigned_abs(),
+        }
     }
 }
 
-fn parse(status: &str) -> Usage {
-    let field = |name: &str| {
-        let mut lines = status.lines();
-        let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        let number = value.and_then(|value| value.split_whitespace().next()?.parse().ok());
-        number.unwrap_or(0_u64)
-    };
-    Usage {
-        started: Duration::ZERO,
-        cpu: Duration::ZERO,
-        // The kernel's unit "kB" means KiB.
-        resident_bytes: field("VmRSS").saturating_mul(1_024),
-        virtual_bytes: field("VmSize").saturating_mul(1_024),
-        threads: field("Threads"),
-    }
-}
-
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 
     #[test]
-    fn proc_status_is_parsed() {
-        let usage = parse("Name:\trmd\nVmSize:\t  2048 kB\nVmRSS:\t    12 kB\nThreads:\t4\n");
-        assert_eq!(usage.resident_bytes, 12 * 1_024);
-        assert_eq!(usage.virtual_bytes, 2_048 * 1_024);
-        assert_eq!(usage.threads, 4);
-        assert_eq!(parse("nonsense"), Usage::default());
+    fn usage_has_memory_in_bytes_and_threads() {
+        let usage = Usage::now();
+        assert!(usage.resident_bytes > 1 << 20, "{usage:?}");
+        assert!(usage.virtual_bytes >= usage.resident_bytes, "{usage:?}");
+        assert!(usage.threads >= 1, "{usage:?}");
     }
 }

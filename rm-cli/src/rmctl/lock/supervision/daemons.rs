@@ -17,8 +17,8 @@ use rustix::process::getpid;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::process_table::{
-    ProcessStatus, ProcessTable, group_exists, is_alive, is_keeper, is_shell, pipes_of, session_of,
-    wait_channel,
+    ProcessTable, group_exists, has_foreground_signals, ignores_sigint, is_alive, is_keeper,
+    is_shell, pipes_of, session_of, sleep_count, wait_channel,
 };
 
 /// Maximum number of daemons. Further sessions count as work.
@@ -157,7 +157,8 @@ fn classify_child_of_shell(table: &ProcessTable, leader: i32, shell: i32) -> Opt
 
     // Bash blocks in the same call for `wait` and for a foreground command. Only the latter gives
     // it a foreground child, which is younger than the job.
-    let before = ProcessStatus::read(shell)?;
+    let sleeps = sleep_count(shell)?;
+    let shell_ignores_sigint = ignores_sigint(shell)?;
     let channel = wait_channel(shell)?;
     let children = table.children(shell)?.into_iter();
     let mut younger = children.skip_while(|child| *child != leader);
@@ -166,7 +167,7 @@ fn classify_child_of_shell(table: &ProcessTable, leader: i32, shell: i32) -> Opt
     let is_in_wait = waits_for_children && !younger.any(|child| is_foreground(child, shell));
 
     // These observations belong together only if the shell has slept through all of them.
-    if before.sleep_count()? != ProcessStatus::read(shell)?.sleep_count()? {
+    if sleep_count(shell)? != sleeps {
         return None;
     }
     if is_in_wait {
@@ -175,8 +176,8 @@ fn classify_child_of_shell(table: &ProcessTable, leader: i32, shell: i32) -> Opt
 
     // `&` makes the job ignore SIGINT. A job can also do that by itself, so one that the shell has
     // put into a pipeline or a command substitution does not qualify.
-    let is_background = ProcessStatus::read(leader)?.ignores_sigint()?
-        && !before.ignores_sigint()?
+    let is_background = ignores_sigint(leader)?
+        && !shell_ignores_sigint
         && pipes_of(leader)?.is_subset(&pipes_of(shell)?);
     is_background.then_some(Evidence::Detached)
 }
@@ -185,10 +186,7 @@ fn classify_child_of_shell(table: &ProcessTable, leader: i32, shell: i32) -> Opt
 fn is_foreground(child: i32, shell: i32) -> bool {
     // `&` makes a child ignore SIGINT and SIGQUIT. A program such as `timeout` replaces both actions,
     // which leaves no evidence.
-    let has_evidence = ProcessStatus::read(child).is_some_and(|status| {
-        status.ignores_sigint() == Some(false) && !status.handles_sigint_and_sigquit()
-    });
-    has_evidence && session_of(child) == session_of(shell)
+    has_foreground_signals(child) && session_of(child) == session_of(shell)
 }
 
 fn cpu_time() -> Duration {

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use nix::unistd::{self, getpgid, getsid};
+use procfs_core::FromRead as _;
+use procfs_core::process::{Stat, Status};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process_group};
 
@@ -22,9 +24,9 @@ const SHELLS: [&str; 8] = ["sh", "ash", "bash", "busybox", "dash", "ksh", "mksh"
 
 /// Whether `/proc` exists and belongs to this PID namespace. Otherwise, its IDs are meaningless.
 static HAS_OWN_PROC: LazyLock<bool> = LazyLock::new(|| {
-    let status = ProcessStatus(read_text("/proc/self/status").unwrap_or_default());
-    let ids = status.field("NSpid:").or_else(|| status.field("Pid:"));
-    ids == Some(&std::process::id().to_string())
+    let namespace_ids = read_status("/proc/self/status").and_then(|status| status.nspid);
+    Stat::from_file("/proc/self/stat").is_ok_and(|stat| stat.pid == unistd::getpid().as_raw())
+        && namespace_ids.is_none_or(|ids| ids.len() == 1)
 });
 
 /// The source of each process's children.
@@ -81,58 +83,41 @@ fn read_parents() -> Option<BTreeMap<i32, Vec<i32>>> {
         let Ok(id) = entry.file_name().to_string_lossy().parse() else {
             continue;
         };
-        let status = ProcessStatus(read_unless_exited(entry.path().join("status")).ok()?);
-        if let Some(parent) = status.field("PPid:").and_then(|text| text.parse().ok()) {
+        let text = read_unless_exited(entry.path().join("stat")).ok()?;
+        if !text.is_empty() {
+            let parent = Stat::from_read(text.as_bytes()).ok()?.ppid;
             children.entry(parent).or_default().push(id);
         }
     }
     Some(children)
 }
 
-/// The contents of a process's `status` file.
-#[derive(Debug)]
-pub(super) struct ProcessStatus(String);
+/// Returns `None` if the process has exited or is hidden.
+fn stat_of(id: i32) -> Option<Stat> {
+    Stat::from_file(file_of(id, "stat")?).ok()
+}
 
-impl ProcessStatus {
-    /// Reads the status of a process. Returns `None` if the process has exited or is hidden.
-    pub(super) fn read(id: i32) -> Option<Self> {
-        read_text(file_of(id, "status")?).ok().map(Self)
-    }
+/// Returns `true` if all threads have exited, and the process has not been reaped.
+fn is_zombie(stat: &Stat) -> bool {
+    stat.state == 'Z' && stat.num_threads == 1
+}
 
-    /// Returns `true` if all threads have exited, and the process has not been reaped.
-    fn is_zombie(&self) -> bool {
-        self.has_state('Z') && self.field("Threads:") == Some("1")
-    }
+pub(super) fn ignores_sigint(id: i32) -> Option<bool> {
+    Some(stat_of(id)?.sigignore & SIGINT_BIT != 0)
+}
 
-    pub(super) fn ignores_sigint(&self) -> Option<bool> {
-        Some(self.signal_mask("SigIgn:")? & SIGINT_BIT != 0)
-    }
+/// Returns `true` if the process does not ignore SIGINT, and does not handle both SIGINT and
+/// SIGQUIT.
+pub(super) fn has_foreground_signals(id: i32) -> bool {
+    let both = SIGINT_BIT | SIGQUIT_BIT;
+    stat_of(id).is_some_and(|stat| stat.sigignore & SIGINT_BIT == 0 && stat.sigcatch & both != both)
+}
 
-    pub(super) fn handles_sigint_and_sigquit(&self) -> bool {
-        let both = SIGINT_BIT | SIGQUIT_BIT;
-        self.signal_mask("SigCgt:")
-            .is_none_or(|mask| mask & both == both)
-    }
-
-    fn signal_mask(&self, name: &str) -> Option<u64> {
-        u64::from_str_radix(self.field(name)?, 16).ok()
-    }
-
-    /// Returns how often the process has gone to sleep, or `None` if it is not asleep now.
-    pub(super) fn sleep_count(&self) -> Option<u64> {
-        let count = self.field("voluntary_ctxt_switches:")?.parse().ok()?;
-        self.has_state('S').then_some(count)
-    }
-
-    fn has_state(&self, letter: char) -> bool {
-        let state = self.field("State:");
-        state.is_some_and(|state| state.starts_with(letter))
-    }
-
-    fn field(&self, name: &str) -> Option<&str> {
-        let value = self.0.lines().find_map(|line| line.strip_prefix(name));
-        value.map(str::trim)
-    }
+/// Returns how often the process has gone to sleep, or `None` if it is not asleep now.
+pub(super) fn sleep_count(id: i32) -> Option<u64> {
+    let status = read_status(&file_of(id, "status")?)?;
+    let is_asleep = status.state.starts_with('S');
+    status.voluntary_ctxt_switches.filter(|_| is_asleep)
 }
 
 /// Returns the session of a process. The result is 0 for a session outside this PID namespace.
@@ -150,19 +135,18 @@ pub(super) fn group_exists(group: i32) -> bool {
 }
 
 pub(super) fn is_stopped(id: Pid) -> bool {
-    ProcessStatus::read(id.as_raw_pid()).is_some_and(|status| status.has_state('T'))
+    stat_of(id.as_raw_pid()).is_some_and(|stat| stat.state == 'T')
 }
 
 /// Returns `false` if it is certain that a process has exited.
 pub(super) fn is_alive(id: i32) -> bool {
     let exists = getsid(Some(unistd::Pid::from_raw(id))) != Err(nix::errno::Errno::ESRCH);
-    exists && !ProcessStatus::read(id).is_some_and(|status| status.is_zombie())
+    exists && !stat_of(id).is_some_and(|stat| is_zombie(&stat))
 }
 
 /// Returns `true` if the process is the keeper of any `rmctl`.
 pub(super) fn is_keeper(id: i32) -> bool {
-    let name = file_of(id, "comm").and_then(|path| read_text(path).ok());
-    name.is_some_and(|name| name.trim_end() == KEEPER_NAME)
+    stat_of(id).is_some_and(|stat| stat.comm == KEEPER_NAME)
 }
 
 /// Returns whether the process is a shell, or `None` if its program cannot be identified.
@@ -200,11 +184,8 @@ pub(super) fn rename_to_keeper() {
 }
 
 fn overwrite_arguments() -> Option<()> {
-    // The fields 48 and 49 of `stat` are the bounds of the arguments. The name is field 2.
-    let stat = read_text("/proc/self/stat").ok()?;
-    let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(48 - 3);
-    let start: u64 = fields.next()?.parse().ok()?;
-    let end: u64 = fields.next()?.parse().ok()?;
+    let stat = Stat::from_file("/proc/self/stat").ok()?;
+    let (start, end) = (stat.arg_start?, stat.arg_end?);
 
     // The last byte must remain zero.
     let mut title = KEEPER_NAME.as_bytes().to_vec();
@@ -215,6 +196,11 @@ fn overwrite_arguments() -> Option<()> {
 
 fn file_of(id: i32, name: &str) -> Option<String> {
     HAS_OWN_PROC.then(|| format!("/proc/{id}/{name}"))
+}
+
+/// Reads a `status` file. `Status::from_file` would reject a process name that is not UTF-8.
+fn read_status(path: &str) -> Option<Status> {
+    Status::from_read(read_text(path).ok()?.as_bytes()).ok()
 }
 
 /// Reads a file of a process or a thread. The file is empty if its owner has exited.
@@ -236,9 +222,18 @@ mod tests {
 
     #[test]
     fn zombie_leader_with_a_live_thread_is_alive() {
-        let zombie = |threads| ProcessStatus(format!("State:\tZ (zombie)\nThreads:\t{threads}\n"));
-        assert!(zombie(1).is_zombie());
-        assert!(!zombie(2).is_zombie());
+        let line = format!("7 (job) Z{}", " 1".repeat(49));
+        let mut zombie = Stat::from_read(line.as_bytes()).unwrap();
+        assert!(is_zombie(&zombie));
+        zombie.num_threads = 2;
+        assert!(!is_zombie(&zombie));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn status_with_a_name_that_is_not_utf_8_is_read() {
+        fs::write("/proc/thread-self/comm", b"b\xfcro").unwrap();
+        assert!(read_status("/proc/thread-self/status").is_some());
     }
 
     #[test]
