@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
-use serde_json::Value;
+use cargo_metadata::Message;
 
 use crate::report::Report;
 use crate::workspace::Workspace;
@@ -63,12 +63,12 @@ impl Cargo {
         let build = Self::new(workspace, [&build, selection].concat());
         eprintln!("$ {}", build.line);
 
-        for line in build.output()?.lines() {
-            let message: Value = line.parse().unwrap_or_default();
-            if let Some(path) = message["executable"].as_str()
-                && message["target"]["name"] == name
+        for message in Message::parse_stream(build.output()?.as_bytes()) {
+            if let Ok(Message::CompilerArtifact(artifact)) = message
+                && let Some(path) = artifact.executable
+                && artifact.target.name == name
             {
-                return Ok(Self::installed(workspace, path, args));
+                return Ok(Self::installed(workspace, path.as_str(), args));
             }
         }
         Err(format!("cargo did not build a program named `{name}`"))

@@ -1,37 +1,11 @@
 //! Reads the workspace's packages from their manifests, and checks the packaged artifacts.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use serde_json::Value;
+use cargo_metadata::{MetadataCommand, Package};
 
 use crate::cargo::Cargo;
 use crate::report::Report;
 use crate::suite::targets::{self, LIBRARIES};
 use crate::workspace::Workspace;
-
-/// One package.
-#[derive(Debug)]
-pub(crate) struct Package {
-    pub(crate) name: String,
-    pub(crate) features: BTreeSet<String>,
-    /// The version requirement of each third-party dependency, except those of tests and builds.
-    pub(crate) requirements: BTreeMap<String, String>,
-    #[cfg(test)]
-    pub(crate) targets: Vec<Target>,
-}
-
-/// A cargo build target.
-#[cfg(test)]
-#[derive(Debug)]
-pub(crate) struct Target {
-    pub(crate) name: String,
-    /// The kind of target, such as `lib`, `bin`, `test` or `example`.
-    pub(crate) kind: String,
-    /// Whether a plain `cargo test` runs this target.
-    pub(crate) is_tested: bool,
-    /// Whether a plain `cargo test` runs this target's doctests.
-    pub(crate) has_doctests: bool,
-}
 
 /// Returns all packages of the workspace.
 ///
@@ -39,13 +13,14 @@ pub(crate) struct Target {
 ///
 /// Fails if cargo cannot read a manifest.
 pub(crate) fn all(workspace: &Workspace) -> Result<Vec<Package>, String> {
-    let metadata = ["metadata", "--format-version", "1", "--no-deps"];
-    let metadata = Cargo::new(workspace, metadata).output()?;
-    let metadata: Value =
-        serde_json::from_str(&metadata).map_err(|error| format!("cargo metadata: {error}"))?;
-    let packages = metadata["packages"].as_array().into_iter().flatten();
-    let packages = packages.map(Package::parse).collect::<Option<_>>();
-    packages.ok_or_else(|| "cargo metadata has an unexpected package format".into())
+    metadata(workspace, "--no-deps")
+}
+
+/// Returns the packages that `cargo metadata` lists with `option`.
+pub(crate) fn metadata(workspace: &Workspace, option: &str) -> Result<Vec<Package>, String> {
+    let json = Cargo::new(workspace, ["metadata", "--format-version=1", option]).output()?;
+    let metadata = MetadataCommand::parse(json).map_err(|error| error.to_string())?;
+    Ok(metadata.packages)
 }
 
 /// Runs the parts of `packaging/check` that need no git URL and no optimized build.
@@ -120,39 +95,4 @@ pub(crate) fn check_chart(workspace: &Workspace, report: &mut Report) -> Result<
     }
     Cargo::new(workspace, [vec!["build"], targets::programs()].concat()).run(report)?;
     Cargo::script(workspace, "packaging/helm/check", [""; 0]).run(report)
-}
-
-impl Package {
-    fn parse(package: &Value) -> Option<Self> {
-        #[cfg(test)]
-        let targets = package["targets"].as_array()?.iter().map(Target::parse);
-
-        let dependencies = package["dependencies"].as_array()?.iter();
-        let requirements = dependencies
-            .filter(|dependency| dependency["kind"].is_null() && dependency["path"].is_null())
-            .map(|dependency| {
-                let name = dependency["name"].as_str()?;
-                Some((name.to_owned(), dependency["req"].as_str()?.to_owned()))
-            });
-
-        Some(Self {
-            name: package["name"].as_str()?.to_owned(),
-            features: package["features"].as_object()?.keys().cloned().collect(),
-            requirements: requirements.collect::<Option<_>>()?,
-            #[cfg(test)]
-            targets: targets.collect::<Option<_>>()?,
-        })
-    }
-}
-
-#[cfg(test)]
-impl Target {
-    fn parse(target: &Value) -> Option<Self> {
-        Some(Self {
-            name: target["name"].as_str()?.to_owned(),
-            kind: target["kind"][0].as_str()?.to_owned(),
-            is_tested: target["test"].as_bool()?,
-            has_doctests: target["doctest"].as_bool()?,
-        })
-    }
 }

@@ -38,20 +38,20 @@ pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
     let packages = packages::all(workspace)?;
     let features = |name: &str| {
         let package = packages.iter().find(|package| package.name == name);
-        let features = package.map(|package| &package.features);
+        let features = package.map(|package| package.features.keys());
         features.ok_or_else(|| format!("package {name} was not found"))
     };
     // rm-net forwards every feature of rm-node and rm-cli and adds no dependency. Clippy also lints
     // the workspace crates that the selected crate depends on, so each run covers all three.
     // `--no-deps` would change clippy's arguments and invalidate the results for crates that were
     // already checked.
-    let of_cli = features("rm-cli")?.iter();
+    let of_cli = features("rm-cli")?;
     let of_cli = of_cli.filter(|name| !WITH_CLI.contains(&name.as_str()));
     let of_net = features("rm-net")?;
-    let others = of_net.iter().filter(|name| *name != NO_PROVIDER);
+    let others = of_net.clone().filter(|name| *name != NO_PROVIDER);
 
     let mut sets = vec![String::new()];
-    sets.extend(of_net.iter().cloned());
+    sets.extend(of_net.cloned());
     sets.extend(of_cli.map(|name| format!("cli,{name}")));
     sets.extend(others.map(|name| format!("{name},{NO_PROVIDER}")));
 

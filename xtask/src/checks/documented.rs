@@ -6,13 +6,14 @@
 use std::fs;
 use std::process::Command;
 
+use cargo_metadata::Package;
 use clap::CommandFactory as _;
 use clap::error::ErrorKind;
 use rm_test_support::built;
 
 use super::pages::{TEST_LISTS, manual_pages};
 use crate::Cli;
-use crate::packages::{self, Package};
+use crate::packages;
 use crate::workspace::Workspace;
 
 #[test]
@@ -134,12 +135,13 @@ fn known_to_cargo(args: &[String], packages: &[Package]) -> Result<(), String> {
     {
         return Err(format!("package {name} was not found"));
     }
-    let is_chosen = |package: &&Package| chosen.is_empty() || chosen.contains(&&*package.name);
+    let is_chosen =
+        |package: &&Package| chosen.is_empty() || chosen.contains(&package.name.as_str());
     let chosen: Vec<&Package> = packages.iter().filter(is_chosen).collect();
     for kind in ["bin", "example", "test"] {
         for name in named(&[&format!("--{kind}")]) {
             let mut targets = chosen.iter().flat_map(|package| &package.targets);
-            if !targets.any(|target| target.kind == kind && target.name == name) {
+            if !targets.any(|target| target.is_kind(kind.into()) && target.name == name) {
                 return Err(format!("there is no {kind} {name}"));
             }
         }
@@ -147,7 +149,7 @@ fn known_to_cargo(args: &[String], packages: &[Package]) -> Result<(), String> {
     let has = |name: &&str| {
         chosen
             .iter()
-            .any(|package| package.features.contains(*name))
+            .any(|package| package.features.contains_key(*name))
     };
     match named(&["--features"]).into_iter().find(|name| !has(name)) {
         Some(name) => Err(format!("there is no feature {name}")),

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
+use cargo_metadata::DependencyKind;
+
 use crate::cargo::Cargo;
 use crate::packages;
 use crate::report::Report;
@@ -114,10 +116,12 @@ fn minimums(workspace: &Workspace, libraries: &[&str]) -> Result<Minimums, Strin
     let find = |name: &&str| packages.iter().find(|package| package.name == *name);
     let libraries = libraries.iter().filter_map(find);
 
-    let requirements = libraries.flat_map(|library| &library.requirements);
-    let used = requirements.filter(|(name, _)| !UNUSED.contains(&name.as_str()));
+    let used = libraries
+        .flat_map(|library| &library.dependencies)
+        .filter(|it| it.kind == DependencyKind::Normal && it.path.is_none())
+        .filter(|it| !UNUSED.contains(&it.name.as_str()));
     let mut minimums = Minimums::new();
-    minimums.extend(used.map(|(name, range)| (name.clone(), minimum(range))));
+    minimums.extend(used.map(|it| (it.name.clone(), minimum(&it.req.to_string()))));
     Ok(minimums)
 }
 

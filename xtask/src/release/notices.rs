@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use serde_json::Value;
-
 use crate::cargo::Cargo;
+use crate::packages;
 use crate::workspace::Workspace;
 
 /// The packages whose binaries are released.
@@ -16,25 +15,23 @@ const LICENSE_FILES: [&str; 5] = ["copying", "copyright", "licen", "notice", "un
 
 pub(crate) fn print(workspace: &Workspace) -> Result<(), String> {
     let linked = linked_crates(workspace)?;
-    let metadata =
-        Cargo::new(workspace, ["metadata", "--locked", "--format-version", "1"]).output()?;
-    let metadata: Value = serde_json::from_str(&metadata).map_err(|error| error.to_string())?;
 
     // Many crates have the same text, so each text is printed once.
     let mut users_of_text = BTreeMap::<String, BTreeSet<String>>::new();
-    for package in metadata["packages"].as_array().into_iter().flatten() {
-        let field = |name: &str| package[name].as_str().unwrap_or_default();
-        let name = format!("{} v{}", field("name"), field("version"));
-        if package["source"].is_null() || !linked.contains(&name) {
+    for package in packages::metadata(workspace, "--locked")? {
+        let name = format!("{} v{}", package.name, package.version);
+        if package.source.is_none() || !linked.contains(&name) {
             continue;
         }
 
-        let mut texts = license_texts(&Path::new(field("manifest_path")).with_file_name(""))?;
+        let mut texts = license_texts(package.manifest_path.with_file_name("").as_ref())?;
         if texts.is_empty() {
-            texts.push(format!("See {} for the license text.", field("repository")));
+            let repository = package.repository.unwrap_or_default();
+            texts.push(format!("See {repository} for the license text."));
         }
+        let license = package.license.unwrap_or_default();
         for text in texts {
-            let user = format!("{name} ({})", field("license"));
+            let user = format!("{name} ({license})");
             users_of_text.entry(text).or_default().insert(user);
         }
     }

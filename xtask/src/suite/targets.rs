@@ -138,10 +138,12 @@ pub(super) fn run(step: Step, workspace: &Workspace, report: &mut Report) -> Res
 mod tests {
     use std::collections::BTreeSet;
 
+    use cargo_metadata::Target;
+
     use super::*;
     use crate::checks::platforms;
     use crate::loom;
-    use crate::packages::{self, Target};
+    use crate::packages;
 
     /// Returns `true` if a step runs `target` of `package`.
     fn is_run(package: &str, target: &Target) -> bool {
@@ -152,12 +154,12 @@ mod tests {
                 selection.args(&rest).contains(&package) && selects(&rest)
             })
         };
-        let runs_tests = match target.is_tested {
+        let runs_tests = match target.test {
             true => has_row(&|rest| rest.is_empty() || rest.contains(&"--tests")),
-            false if target.kind != "test" => true,
+            false if !target.is_test() => true,
             false => has_row(&|rest| rest.windows(2).any(|pair| pair == ["--test", name])),
         };
-        let runs_doctests = !target.has_doctests || has_row(&|rest| rest.contains(&"--doc"));
+        let runs_doctests = !target.doctest || has_row(&|rest| rest.contains(&"--doc"));
         (runs_tests && runs_doctests) || loom::runs(package, name) || platforms::runs(package, name)
     }
 
@@ -204,11 +206,11 @@ mod tests {
 
     #[test]
     fn a_new_package_or_a_new_slow_target_belongs_to_no_step() {
-        let target = |is_tested| Target {
-            name: "new".into(),
-            kind: "test".into(),
-            is_tested,
-            has_doctests: false,
+        let target = |is_tested: bool| {
+            let target = serde_json::json!({
+                "name": "new", "kind": ["test"], "src_path": "", "test": is_tested, "doctest": false
+            });
+            serde_json::from_value::<Target>(target).unwrap()
         };
         assert!(is_run("rm-core", &target(true)));
         assert!(!is_run("rm-core", &target(false)));
