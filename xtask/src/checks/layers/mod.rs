@@ -115,7 +115,8 @@ fn layers(text: &str) -> BTreeMap<String, usize> {
 impl Modules {
     /// Reads a module and its descendants.
     fn load(&mut self, file: &Path, module: ItemPath) -> Result<(), String> {
-        let source = Source::scan(&read(file)?, &module);
+        let source = Source::scan(&read(file)?, &module)
+            .map_err(|error| format!("cannot parse {}: {error}", file.display()))?;
         let folder = if file.ends_with("lib.rs") || file.ends_with("mod.rs") {
             file.with_file_name("")
         } else {

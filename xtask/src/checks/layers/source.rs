@@ -1,6 +1,12 @@
-//! A scanner that finds the module declarations and the crate-internal paths in a Rust file.
+//! Finds the module declarations and the crate-internal paths in a Rust file.
 //!
-//! Comments, literals and items under `#[cfg(test)]` are skipped.
+//! Code under `#[cfg(test)]` is skipped.
+
+use std::mem;
+
+use proc_macro2::{TokenStream, TokenTree};
+use syn::visit::{self, Visit};
+use syn::{Ident, UseTree};
 
 /// A module path relative to the crate root, or the path of an item in such a module.
 pub(super) type ItemPath = Vec<String>;
@@ -18,186 +24,137 @@ pub(super) struct Source {
 
 impl Source {
     /// Scans the text of the file that defines `module`.
-    pub(super) fn scan(text: &str, module: &[String]) -> Self {
-        let tokens = tokens(text);
-        let mut rest = &tokens[..];
-        let mut source = Self::default();
-        // One entry per unclosed brace. If the brace opens an inline module, the entry holds its
-        // name.
-        let mut scopes: Vec<Option<&str>> = Vec::new();
-        while let [first, after @ ..] = rest {
-            rest = match rest {
-                ["#", "[", "cfg", "(", "test", ")", ..]
-                | ["#", "[", "cfg", "(", "all", "(", "test", ..] => skip_item(rest),
-                // A visibility such as `pub(in crate::a)` imports nothing.
-                ["pub", "(", ..] => skip_group(after),
-                ["mod", name, ";", after @ ..] => {
-                    source.children.push((*name).to_owned());
-                    after
-                }
-                ["mod", name, "{", after @ ..] => {
-                    scopes.push(Some(name));
-                    after
-                }
-                ["use", "crate" | "self" | "super", "::", ..]
-                | ["crate" | "self" | "super", "::", ..] => {
-                    let inline = scopes.iter().flatten().map(|name| (*name).to_owned());
-                    let here = module.iter().cloned().chain(inline).collect();
-                    let is_use = *first == "use";
-                    let mut leaves = Vec::new();
-                    let after = tree(if is_use { after } else { rest }, here, &mut leaves);
-                    source
-                        .paths
-                        .extend(leaves.iter().map(|leaf| leaf.1.clone()));
-                    if is_use && scopes.is_empty() {
-                        source.bindings.extend(leaves);
-                    }
-                    after
-                }
-                ["{", ..] => {
-                    scopes.push(None);
-                    after
-                }
-                ["}", ..] => {
-                    scopes.pop();
-                    after
-                }
-                _ => after,
-            };
-        }
-        source
+    pub(super) fn scan(text: &str, module: &[String]) -> syn::Result<Self> {
+        let mut scanner = Scanner {
+            module: module.into(),
+            ..Scanner::default()
+        };
+        scanner.visit_file(&syn::parse_file(text)?);
+        Ok(scanner.source)
     }
 }
 
-/// Reads a path or a `use` tree relative to `path`, and returns the remaining tokens. Each leaf is
-/// recorded with the name that it binds.
-fn tree<'a>(
-    mut rest: &'a [&'a str],
-    mut path: ItemPath,
-    leaves: &mut Vec<(String, ItemPath)>,
-) -> &'a [&'a str] {
-    while let [segment, after @ ..] = rest {
-        match *segment {
-            "{" => {
-                rest = after;
-                while let [next, after @ ..] = rest {
-                    rest = match *next {
-                        "}" => return after,
-                        "," | "::" => after,
-                        _ => tree(rest, path.clone(), leaves),
-                    };
-                }
-                return rest;
+/// A visitor that builds a [`Source`].
+#[derive(Default)]
+struct Scanner {
+    source: Source,
+    /// The current module, which may be an inline module.
+    module: ItemPath,
+    /// The nesting depth of the current node. A top-level item has depth 1.
+    depth: usize,
+    /// Whether the current node is under `#[cfg(test)]`.
+    is_test: bool,
+}
+
+impl Scanner {
+    /// Records a crate-internal path, and returns its absolute form. Ignores any other path.
+    fn add_path(&mut self, segments: &[Ident]) -> Option<ItemPath> {
+        let [first, _, ..] = segments else {
+            return None;
+        };
+        if self.is_test || !["crate", "self", "super"].iter().any(|name| first == name) {
+            return None;
+        }
+        let mut path = self.module.clone();
+        for segment in segments {
+            match segment.to_string().as_str() {
+                "crate" => path.clear(),
+                "super" => drop(path.pop()),
+                "self" => {}
+                name => path.push(name.into()),
             }
-            "crate" => path.clear(),
-            "super" => drop(path.pop()),
-            "self" => {}
-            name => path.push(name.to_owned()),
         }
-        rest = after;
-        match rest {
-            ["::", next, ..] if *next != "<" => rest = &rest[1..],
-            _ => break,
-        }
+        self.source.paths.push(path.clone());
+        Some(path)
     }
-    let name = match rest {
-        ["as", alias, after @ ..] => {
-            rest = after;
-            (*alias).to_owned()
-        }
-        _ => path.last().cloned().unwrap_or_default(),
-    };
-    leaves.push((name, path));
-    rest
-}
 
-/// Skips one token, or a whole group if the token opens one.
-fn skip_group<'a>(tokens: &'a [&'a str]) -> &'a [&'a str] {
-    let mut depth = 0_usize;
-    for (at, token) in tokens.iter().enumerate() {
-        match *token {
-            "(" | "[" | "{" => depth += 1,
-            ")" | "]" | "}" => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        if depth == 0 {
-            return &tokens[at + 1..];
-        }
-    }
-    &[]
-}
-
-/// Skips an item, a statement or a field, including its attributes.
-fn skip_item<'a>(mut rest: &'a [&'a str]) -> &'a [&'a str] {
-    // A comma ends a field, but not the generic parameters of an item.
-    let mut is_item = false;
-    while let [token, after @ ..] = rest {
-        match *token {
-            "}" | ")" => break,
-            ";" => return after,
-            "," if !is_item => return after,
-            "{" => return skip_group(rest),
-            "enum" | "fn" | "impl" | "struct" | "trait" | "type" => is_item = true,
-            _ => {}
-        }
-        rest = skip_group(rest);
-    }
-    rest
-}
-
-/// Splits source text into words, `::` and single characters, without comments and literals.
-fn tokens(mut text: &str) -> Vec<&str> {
-    let mut tokens = Vec::new();
-    loop {
-        text = text.trim_start();
-        let Some(first) = text.chars().next() else {
-            return tokens;
+    /// Records each leaf of a `use` tree that follows `prefix`.
+    fn add_use(&mut self, prefix: &[Ident], tree: &UseTree) {
+        let with = |last: &Ident| [prefix, std::slice::from_ref(last)].concat();
+        let (segments, alias) = match tree {
+            UseTree::Path(it) => return self.add_use(&with(&it.ident), &it.tree),
+            UseTree::Group(it) => return it.items.iter().for_each(|it| self.add_use(prefix, it)),
+            UseTree::Name(it) => (with(&it.ident), None),
+            UseTree::Rename(it) => (with(&it.ident), Some(it.rename.to_string())),
+            // A glob imports its module, and binds no name.
+            UseTree::Glob(it) => {
+                return drop(self.add_path(&with(&Ident::new("self", it.star_token.span))));
+            }
         };
-        if let Some(rest) = skip_comment(text).or_else(|| skip_literal(text)) {
-            text = rest;
-            continue;
+        if let Some(path) = self.add_path(&segments).filter(|_| self.depth == 1) {
+            let name = alias.or_else(|| path.last().cloned()).unwrap_or_default();
+            self.source.bindings.push((name, path));
         }
-        let is_separator = |it: char| !it.is_alphanumeric() && it != '_';
-        let length = match text.find(is_separator) {
-            Some(0) if text.starts_with("::") => 2,
-            Some(0) => first.len_utf8(),
-            end => end.unwrap_or(text.len()),
-        };
-        let (token, rest) = text.split_at(length);
-        tokens.push(token);
-        text = rest;
     }
 }
 
-fn skip_comment(text: &str) -> Option<&str> {
-    let end = match text.get(..2)? {
-        "//" => "\n",
-        "/*" => "*/",
-        _ => return None,
-    };
-    Some(text.split_once(end).map_or("", |(_, rest)| rest))
+/// Defines the visitors of the nodes that can have `#[cfg(test)]`. The attribute ends with its node.
+macro_rules! conditional_nodes {
+    ($($visit:ident: $node:ident),*) => {$(
+        fn $visit(&mut self, node: &syn::$node) {
+            let outer = (self.depth, self.is_test);
+            self.depth += 1;
+            visit::$visit(self, node);
+            (self.depth, self.is_test) = outer;
+        }
+    )*};
 }
 
-/// Skips the string or character literal at the start of `text`, if there is one.
-fn skip_literal(text: &str) -> Option<&str> {
-    let unprefixed = text.strip_prefix(['b', 'c']).unwrap_or(text);
-    if let Some(raw) = unprefixed.strip_prefix('r') {
-        let body = raw.trim_start_matches('#');
-        let end = format!("\"{}", &raw[..raw.len() - body.len()]);
-        return Some(body.strip_prefix('"')?.split_once(&end)?.1);
-    }
-    let mut chars = text.chars();
-    let quote = chars.next().filter(|it| matches!(it, '"' | '\''))?;
-    let is_lifetime = quote == '\'' && !text[1..].starts_with('\\') && text.chars().nth(2)? != '\'';
-    if is_lifetime {
-        return None;
-    }
-    loop {
-        match chars.next()? {
-            '\\' => drop(chars.next()),
-            next if next == quote => return Some(chars.as_str()),
-            _ => {}
+impl Visit<'_> for Scanner {
+    conditional_nodes!(
+        visit_arm: Arm, visit_expr: Expr, visit_field: Field, visit_field_pat: FieldPat,
+        visit_field_value: FieldValue, visit_fn_arg: FnArg, visit_impl_item: ImplItem,
+        visit_item: Item, visit_stmt: Stmt, visit_trait_item: TraitItem, visit_variant: Variant
+    );
+
+    fn visit_attribute(&mut self, attribute: &syn::Attribute) {
+        if let syn::Meta::List(list) = &attribute.meta {
+            let condition = list.tokens.to_string().replace(' ', "");
+            self.is_test |= list.path.is_ident("cfg")
+                && (condition == "test" || condition.starts_with("all(test,"));
         }
+        visit::visit_attribute(self, attribute);
+    }
+
+    fn visit_item_mod(&mut self, item: &syn::ItemMod) {
+        self.module.push(item.ident.to_string());
+        visit::visit_item_mod(self, item);
+        let name = self.module.pop();
+        if item.content.is_none() && !self.is_test {
+            self.source.children.extend(name);
+        }
+    }
+
+    fn visit_use_tree(&mut self, tree: &UseTree) {
+        self.add_use(&[], tree);
+    }
+
+    fn visit_path(&mut self, path: &syn::Path) {
+        let segments = path.segments.iter().map(|it| it.ident.clone());
+        self.add_path(&Vec::from_iter(segments));
+        visit::visit_path(self, path);
+    }
+
+    /// Ignores a visibility such as `pub(in crate::a)`, which imports nothing.
+    fn visit_visibility(&mut self, _: &syn::Visibility) {}
+
+    /// Finds the paths in the arguments of a macro or an attribute, which `syn` does not parse.
+    fn visit_token_stream(&mut self, tokens: &TokenStream) {
+        let (mut path, mut colons) = (Vec::new(), 0);
+        for token in tokens.clone() {
+            match token {
+                TokenTree::Punct(it) if it.as_char() == ':' => {
+                    colons += 1;
+                    continue;
+                }
+                TokenTree::Ident(it) if colons == 2 => path.push(it),
+                TokenTree::Ident(it) => drop(self.add_path(&mem::replace(&mut path, vec![it]))),
+                TokenTree::Group(it) => self.visit_token_stream(&it.stream()),
+                TokenTree::Punct(_) | TokenTree::Literal(_) => {}
+            }
+            colons = 0;
+        }
+        self.add_path(&path);
     }
 }
 
@@ -206,7 +163,7 @@ mod tests {
     use super::*;
 
     fn paths(text: &str) -> Vec<String> {
-        let source = Source::scan(text, &["a".into(), "b".into()]);
+        let source = Source::scan(text, &["a".into(), "b".into()]).unwrap();
         source.paths.iter().map(|path| path.join("::")).collect()
     }
 
@@ -217,6 +174,14 @@ mod tests {
             mod inline { use super::L; }";
         let expected = ["a::c", "a::c::D", "a::f", "h::I", "j::k", "a::b::L"];
         assert_eq!(paths(text), expected);
+    }
+
+    #[test]
+    fn globs_and_paths_in_macros_are_found() {
+        let text = "use crate::c::*; fn d() { log!(target: crate::e::F, [super::g(self.h)]); }";
+        let mut found = paths(text);
+        found.sort();
+        assert_eq!(found, ["a::g", "c", "e::F"]);
     }
 
     #[test]
