@@ -2,7 +2,6 @@
 //!
 //! It is not an error if the reader closes the pipe early, as in `rmctl ls | head`.
 
-use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -11,6 +10,7 @@ pub(crate) use ::hex::encode as hex;
 pub(crate) use rm_core::access::is_invisible;
 use schemars::JsonSchema;
 use serde::Serialize;
+use tabwriter::TabWriter;
 
 use super::exit::{Exit, Failure};
 
@@ -217,49 +217,17 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Formats rows as a table. Each column is as wide as its widest cell, and the last column is not
-/// padded.
+/// Formats rows as a table. Each column is as wide as its widest cell on a terminal, and the last
+/// column is not padded. A cell may contain styles, but no tab or line break.
 pub(crate) fn table(rows: &[Vec<String>]) -> String {
-    let mut columns = Columns::default();
-    columns.fit(rows);
-    columns.table(rows)
-}
-
-/// The column widths of a table that is printed in several parts.
-#[derive(Debug, Default)]
-pub(crate) struct Columns(Vec<usize>);
-
-impl Columns {
-    /// Widens the columns to fit `rows`.
-    pub(crate) fn fit(&mut self, rows: &[Vec<String>]) {
-        for row in rows {
-            self.0.resize(self.0.len().max(row.len()), 0);
-            for (width, cell) in self.0.iter_mut().zip(row) {
-                *width = cell.chars().count().max(*width);
-            }
-        }
+    let mut writer = TabWriter::new(Vec::new()).minwidth(0).ansi(true);
+    for row in rows {
+        writeln!(writer, "{}", row.join("\t")).expect("writing to memory cannot fail");
     }
-
-    /// Formats `rows`, which must already have been passed to `fit`.
-    pub(crate) fn table(&self, rows: &[Vec<String>]) -> String {
-        let mut text = String::new();
-        for (index, row) in rows.iter().enumerate() {
-            if index > 0 {
-                text.push('\n');
-            }
-            for (column, (cell, width)) in row.iter().zip(&self.0).enumerate() {
-                let is_last = column + 1 == row.len();
-                // The formatter does not accept widths above `u16::MAX`.
-                let pad = if is_last {
-                    0
-                } else {
-                    (width + 2).min(usize::from(u16::MAX))
-                };
-                write!(text, "{cell:<pad$}").expect("writing to a string cannot fail");
-            }
-        }
-        text
-    }
+    let mut text = writer.into_inner().expect("writing to memory cannot fail");
+    // Remove the last line break.
+    text.pop();
+    String::from_utf8(text).expect("the cells and the padding are UTF-8")
 }
 
 /// Formats `count` followed by the noun `one` if it is 1, and by `many` otherwise. The count may
@@ -308,5 +276,28 @@ mod tests {
         let rows = [["NAME", "HELD"], ["volumes/42", "1"]];
         let rows = rows.map(|row| row.map(String::from).to_vec());
         assert_eq!(table(&rows), "NAME        HELD\nvolumes/42  1");
+    }
+
+    #[test]
+    fn wide_characters_align() {
+        let rows = [["NAME", "HELD"], ["日本語日本語", "1"], ["e\u{301}", "2"]];
+        let rows = rows.map(|row| row.map(String::from).to_vec());
+        let expected = "NAME          HELD\n日本語日本語  1\ne\u{301}             2";
+        assert_eq!(table(&rows), expected);
+    }
+
+    #[test]
+    fn styles_take_no_space() {
+        let styled = format!("{BAD}no{PLAIN}");
+        let rows = [["STATE", "X"], [&styled, "1"]];
+        let rows = rows.map(|row| row.map(String::from).to_vec());
+        assert_eq!(table(&rows), format!("STATE  X\n{styled}     1"));
+    }
+
+    #[test]
+    fn last_row_with_an_empty_last_cell_aligns() {
+        let rows = [["A", "B", "C"], ["1", "long", ""]];
+        let rows = rows.map(|row| row.map(String::from).to_vec());
+        assert_eq!(table(&rows), "A  B     C\n1  long  ");
     }
 }

@@ -5,10 +5,11 @@ use std::os::unix::ffi::OsStringExt as _;
 use rm_core::inspect::Summary;
 use schemars::JsonSchema;
 use serde::Serialize;
+use unicode_width::UnicodeWidthStr as _;
 
 use crate::args::LsArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Columns, Output, escape_text, readable};
+use crate::io::output::{self, Output, escape_text, readable};
 use crate::remote::merge::Merge;
 use crate::remote::servers::{Scope, Servers};
 use crate::report::resource::SummaryLine;
@@ -51,7 +52,7 @@ async fn list(servers: &mut Servers, prefix: &[u8], output: Output) -> Result<Ex
     let is_empty = page.is_empty();
 
     let mut table = vec![HEADER.map(String::from).to_vec()];
-    let mut columns = Columns::default();
+    let mut widest = Vec::new();
     while !page.is_empty() {
         if output.is_json() {
             for summary in &page {
@@ -60,10 +61,15 @@ async fn list(servers: &mut Servers, prefix: &[u8], output: Output) -> Result<Ex
             }
         } else {
             table.extend(rows(&page));
-            columns.fit(&table);
-            // Include buffered rows, so that the columns rarely need to widen mid-listing.
-            columns.fit(&rows(merge.ahead()));
-            output::line(&columns.table(&table))?;
+            // The widest earlier rows and the buffered rows are formatted too, but not printed.
+            // The columns therefore never shrink, and rarely widen mid-listing.
+            let printed = table.len();
+            table.extend(widest.into_iter().chain(rows(merge.ahead())));
+            let text = output::table(&table);
+            output::line(&Vec::from_iter(text.lines().take(printed)).join("\n"))?;
+
+            let widest_in = |column: usize| table.iter().max_by_key(|row| row[column].width());
+            widest = (0..HEADER.len()).filter_map(widest_in).cloned().collect();
             table.clear();
         }
         page = merge.next().await?;

@@ -278,6 +278,21 @@ fn status_shows_lease_and_counters() {
 }
 
 #[test]
+fn ls_aligns_later_pages_with_a_wide_name() {
+    let daemon = Daemon::start();
+    let _wide = daemon.hold(&["a/日本語日本語"], "read line");
+    let names = (0..rm_core::inspect::LIST_MAX).map(|number| format!("b/{number}"));
+    let names = Vec::from_iter(names);
+    let _others = daemon.hold(&Vec::from_iter(names.iter().map(|it| &**it)), "read line");
+
+    let text = stdout(&daemon.run(&["ls"])).replace("日本語", "123456");
+    assert_eq!(text.lines().count(), 2 + names.len());
+    for line in text.lines().skip(1) {
+        assert_eq!(line.find("rw-lock"), text.find("TYPE"), "{line}");
+    }
+}
+
+#[test]
 fn ls_filters_by_prefix_and_preserves_binary_names() {
     use std::ffi::OsStr;
     use std::os::unix::ffi::OsStrExt as _;

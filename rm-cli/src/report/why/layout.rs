@@ -3,6 +3,8 @@
 //! The report fits on a screen of 80 by 24 characters, because its lists are shortened until it
 //! does. Only a holder that waits for another lock is indented.
 
+use unicode_width::UnicodeWidthStr as _;
+
 use super::explanation::Explanation;
 use super::graph::{Graph, GraphHolder, Possession, Precision, QueueLength};
 use super::paths::Path;
@@ -85,7 +87,7 @@ pub(crate) fn describe_unstyled(explanations: &[Explanation]) -> String {
 
 /// Returns the number of screen rows that `lines` take.
 fn rows(lines: &[String]) -> usize {
-    let rows = |line: &String| line.chars().count().div_ceil(COLUMNS).max(1);
+    let rows = |line: &String| line.width().div_ceil(COLUMNS).max(1);
     lines.iter().map(rows).sum()
 }
 
@@ -169,7 +171,7 @@ fn holder_lines(holder: &GraphHolder) -> Vec<String> {
         render::describe_holder(holder),
         render::holder_details(holder),
     );
-    match whole.chars().count() <= COLUMNS || details.is_empty() {
+    match whole.width() <= COLUMNS || details.is_empty() {
         true => vec![whole],
         false => vec![render::summarize_holder(holder), format!("({details})")],
     }

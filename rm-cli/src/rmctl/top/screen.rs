@@ -9,6 +9,8 @@ use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Modifier, Style};
 use ratatui::text::Line;
 use ratatui::widgets::{Block, Paragraph, Row, Table, TableState, Wrap};
+use unicode_truncate::UnicodeTruncateStr as _;
+use unicode_width::UnicodeWidthStr as _;
 
 use super::sample::TopLine;
 use super::{
@@ -215,7 +217,7 @@ impl Screen {
         // The doubts get one more row than their length needs, because they wrap between words.
         let doubts =
             Vec::from_iter(self.line.doubts.iter().map(|it| describe_doubt(it))).join("; ");
-        let doubt_rows = match doubts.chars().count() {
+        let doubt_rows = match doubts.width() {
             0 => 0,
             length => (length / usize::from(frame.area().width.max(1)) + 2).min(DOUBT_ROWS_MAX),
         };
@@ -315,7 +317,7 @@ impl Screen {
 
         // The holder gets the width that the names do not need.
         let locks = &self.line.contention.contended;
-        let names = locks.iter().map(|lock| lock.name.chars().count());
+        let names = locks.iter().map(|lock| lock.name.width());
         let name_width = names.fold(CONTENDED[0].len(), usize::max);
         let name_width = name_width.min(usize::from(area.width / 4));
         let widths = [
@@ -366,15 +368,15 @@ fn mark(table: Table<'_>, is_chosen: bool) -> Table<'_> {
     }
 }
 
-/// Shortens `name` to `width` characters. Related names usually differ at their ends.
+/// Shortens `name` to `width` terminal columns. Related names usually differ at their ends.
 fn keep_end(name: &str, width: usize) -> String {
-    match name.chars().count().saturating_sub(width) {
-        0 => name.into(),
-        excess => ['…']
-            .into_iter()
-            .chain(name.chars().skip(excess + 1))
-            .collect(),
+    if name.width() <= width {
+        return name.into();
     }
+    format!(
+        "…{}",
+        name.unicode_truncate_start(width.saturating_sub(1)).0
+    )
 }
 
 #[cfg(test)]
@@ -431,6 +433,22 @@ mod tests {
         let text = picture(&mut screen, 80, 24);
         assert!(text.contains("lock/0: nightly backup"), "{text}");
         assert!(text.contains("lock/0    nightly backup"), "{text}");
+    }
+
+    #[test]
+    fn wide_names_fit_their_column() {
+        for (name, row) in [
+            ("日本語日本語", "日本語日本語 nightly backup"),
+            (
+                "日本語日本語日本語日本語/42",
+                "…本語日本語日本語/42 nightly backup",
+            ),
+        ] {
+            let mut screen = shown();
+            screen.line.contention.contended = vec![contended(name)];
+            let text = picture(&mut screen, 80, 24);
+            assert!(text.contains(row), "{text}");
+        }
     }
 
     #[test]
