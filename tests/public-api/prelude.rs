@@ -1,22 +1,13 @@
 // The helpers that the generated checks use. Included before them.
 
-/// Compiles if the path exists and is public.
-macro_rules! path {
-    ($($segment:ident)::+) => {
-        const _: () = {
-            use $($segment)::+;
-        };
-    };
-}
-
-/// Type-checks a function in a scope of its own. The function is never called.
+/// Type-checks a function or an import in a scope of its own.
 macro_rules! check {
-    ($function:item) => {
-        const _: () = { $function };
+    ($item:item) => {
+        const _: () = { $item };
     };
 }
 
-/// Stands in for an argument whose type has no promised path.
+/// Stands in for an argument whose type has no documented path.
 fn any<T>() -> T {
     unreachable!()
 }

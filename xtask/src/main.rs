@@ -97,8 +97,8 @@ enum Task {
     Release(release::Options),
     /// Print the licenses of the crates that the released binaries link
     Notices,
-    /// Add the public API of the working tree to the checks in tests/public-api, for a release
-    PinApi(pin_api::Options),
+    /// Regenerate the checks in tests/public-api from the last release's documented API
+    PinApi,
     /// Regenerate the wire types from the message schema
     Proto {
         /// Change nothing; fail if the generated file is out of date
@@ -164,7 +164,7 @@ fn run(task: Task) -> Result<ExitCode, String> {
         }
         Task::Release(options) => release::run(&workspace, &options, &mut report)?,
         Task::Notices => release::notices::print(&workspace)?,
-        Task::PinApi(options) => pin_api::run(&workspace, &options, &mut report)?,
+        Task::PinApi => pin_api::run(&workspace, &mut report)?,
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -14,4 +14,5 @@ pub(crate) mod platforms;
 #[cfg(test)]
 mod promises;
 pub(crate) mod purity;
+pub(crate) mod released_samples;
 pub(crate) mod sizes;

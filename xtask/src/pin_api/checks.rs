@@ -1,5 +1,5 @@
 //! Generates compile-time checks for each kind of public item. Each check is one self-contained
-//! line of Rust.
+//! Rust item on one line.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,12 +8,14 @@ use serde_json::Value;
 use super::index::{Index, is_hidden, list, tagged, text};
 use super::syntax::{Generics, Printer, angled};
 
-/// Returns the checks for all public paths in the crate `name`.
-pub(super) fn of_crate(index: &Index, name: &str) -> Vec<String> {
+/// Returns the checks for all documented paths in the crate `name`.
+pub(super) fn of_crate(index: &Index, name: &str) -> BTreeSet<String> {
     let prefix = format!("{name}::");
     let mut checks = Checks::default();
-    for (id, path) in &index.promised {
-        if path.starts_with(&prefix) {
+    let mut imports: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for path in index.paths.iter().filter(|path| path.starts_with(&prefix)) {
+        let before = checks.lines.len();
+        if let Some((id, _)) = index.promised.iter().find(|(_, first)| *first == path) {
             let printer = Printer {
                 index,
                 krate: id.krate,
@@ -21,14 +23,18 @@ pub(super) fn of_crate(index: &Index, name: &str) -> Vec<String> {
             };
             checks.item(printer, path, index.item(*id));
         }
+        // A path needs its own check only if no check of the item names it.
+        if !checks.lines[before..].iter().any(|it| it.contains(path)) {
+            let (module, name) = path
+                .rsplit_once("::")
+                .expect("a path starts with its crate");
+            imports.entry(module).or_default().push(name);
+        }
     }
-    // The `runtime` module was called `front` in the first release. That release's `path!` lines
-    // already check the old name.
-    let lines = checks.lines.into_iter();
-    let lines = lines.map(|line| line.replace("rm_core::front::", "rm_core::runtime::"));
-    let paths = index.paths.iter().filter(|path| path.starts_with(&prefix));
-    let paths = paths.map(|path| format!("path!({path});"));
-    lines.chain(paths).collect()
+
+    let imports = imports.into_iter();
+    let imports = imports.map(|(module, names)| format!("use {module}::{{{}}};", names.join(", ")));
+    imports.chain(checks.lines).collect()
 }
 
 /// The checks generated up to this point.
@@ -54,28 +60,33 @@ impl Checks {
                 self.add(path, item, check);
             }
             "struct" | "enum" => {
-                self.shape(printer, path, inner);
+                self.shape(printer, path, item);
                 self.implementations(printer, path, inner, &inner["impls"]);
             }
             "trait" => {
                 self.trait_items(printer, path, inner);
                 self.implementations(printer, path, inner, &inner["implementations"]);
             }
+            // An alias omits the bounds of its type parameters, which a check would need.
+            "type_alias" if arguments(&inner["generics"], false).is_empty() => {
+                let lifetimes = angled(&arguments(&inner["generics"], true));
+                if let Some(ty) = printer.ty(&inner["type"]) {
+                    let head = format!("fn f{lifetimes}(a: Box<{path}{lifetimes}>) -> Box<{ty}>");
+                    self.lines.push(format!("{head} {{ a }}"));
+                }
+            }
             _ => {}
         }
     }
 
-    /// Adds checks for the public fields of a struct or the variants of an enum.
-    fn shape(&mut self, printer: Printer<'_>, path: &str, definition: &Value) {
-        let this = format!(
-            "{path}{}",
-            angled(&arguments(&definition["generics"], true))
-        );
+    /// Adds a check for the public fields of a struct or the variants of an enum.
+    fn shape(&mut self, printer: Printer<'_>, path: &str, item: &Value) {
+        let definition = tagged(&item["inner"]).1;
+        let this = path.to_owned() + &angled(&arguments(&definition["generics"], true));
         let printer = Printer {
             this: &this,
             ..printer
         };
-        let generics = printer.generics(&Generics::default(), &definition["generics"]);
         let matching = |constructor: &str, fields: &[&Value]| {
             let (mut pattern, mut body) = (String::new(), String::new());
             for (number, field) in fields.iter().enumerate() {
@@ -84,16 +95,28 @@ impl Checks {
                     body += &format!("let _: &{ty} = f{number}; ");
                 }
             }
-            let body = format!("if let {constructor} {{ {pattern}.. }} = a {{ {body}}}");
-            Some(check("", generics.as_ref()?, &format!("a: &{this}"), &body))
+            format!("{constructor} {{ {pattern}.. }} => {{ {body}}} ")
         };
-        for field in fields(printer, &definition["kind"]) {
-            self.add(path, field, matching(path, &[field]));
-        }
+
+        let mut arms = match &fields(printer, &definition["kind"])[..] {
+            [] => String::new(),
+            fields => matching(path, fields),
+        };
         for variant in visible(printer, &definition["variants"]) {
-            let constructor = format!("{path}::{}", text(&variant["name"]));
             let fields = fields(printer, &variant["inner"]["variant"]["kind"]);
-            self.add(path, variant, matching(&constructor, &fields));
+            arms += &matching(&format!("{path}::{}", text(&variant["name"])), &fields);
+        }
+        if !arms.is_empty() {
+            let generics = printer.generics(&Generics::default(), &definition["generics"]);
+            let (parameter, body) = (
+                format!("a: &{this}"),
+                format!("match a {{ {arms}_ => {{}} }}"),
+            );
+            self.add(
+                path,
+                item,
+                generics.map(|it| check(&it, &parameter, "", &body)),
+            );
         }
     }
 
@@ -147,8 +170,7 @@ impl Checks {
                     let check = check.and_then(|generics| value(printer, generics, &name, member));
                     self.add(path, member, check);
                 }
-            } else if let (Some(generics), Some(bound)) = (generics, printer.path(&block["trait"]))
-            {
+            } else if let (Some(generics), Some(bound)) = (generics, implemented(printer, block)) {
                 let key = (generics, this.clone());
                 traits.entry(key).or_default().insert(bound);
             }
@@ -157,11 +179,24 @@ impl Checks {
             let bounds = Vec::from_iter(bounds).join(" + ");
             // A return type cannot elide lifetimes here.
             let bounds = bounds.replace('&', "&'_ ").replace("&'_ '", "&'");
-            let result = format!("-> Box<impl ?Sized + {}>", bounds.replace("'_", "'static"));
-            let head = head(&generics, &format!("a: Box<{this}>"), &result);
-            self.lines.push(format!("check!({head} {{ a }});"));
+            let result = format!(" -> Box<impl ?Sized + {}>", bounds.replace("'_", "'static"));
+            self.lines
+                .push(check(&generics, &format!("a: Box<{this}>"), &result, "a"));
         }
     }
+}
+
+/// Returns the trait of an `impl` block, with the block's associated types as constraints.
+fn implemented(printer: Printer<'_>, block: &Value) -> Option<String> {
+    let mut bound = printer.path(&block["trait"])?;
+    for item in visible(printer, &block["items"]) {
+        if let Some(ty) = printer.ty(&item["inner"]["assoc_type"]["type"]) {
+            let start = bound.strip_suffix('>');
+            let start = start.map_or(format!("{bound}<"), |start| format!("{start}, "));
+            bound = format!("{start}{} = {ty}>", text(&item["name"]));
+        }
+    }
+    Some(bound)
 }
 
 /// Returns the generics of an `impl` block of the type or trait `definition`.
@@ -181,24 +216,32 @@ fn generics_of(printer: Printer<'_>, definition: &Value, block: &Value) -> Optio
 /// Returns the check for a function, a constant or an associated type that `name` refers to.
 fn value(printer: Printer<'_>, outer: &Generics, name: &str, item: &Value) -> Option<String> {
     let (kind, inner) = tagged(&item["inner"]);
-    // If a type cannot be written here, use `_` and let the compiler infer it.
-    let annotation = |ty| printer.ty(ty).filter(|ty| !ty.contains("impl "));
-    let annotation = |ty| annotation(ty).unwrap_or_else(|| "_".into());
     let generics = printer.generics(outer, &inner["generics"])?;
-    if kind == "assoc_type" {
-        let own = angled(&arguments(&inner["generics"], true));
-        return Some(check("", &generics, &format!("_: &{name}{own}"), ""));
-    }
-    if kind != "function" {
-        let body = match tagged(&inner["type"]) {
-            // Check arrays as slices, because lists such as `ALL` may grow.
-            ("array", array) => format!("let _: &[{}] = &{name};", annotation(&array["type"])),
-            _ => format!("let _: {} = {name};", annotation(&inner["type"])),
-        };
-        return Some(check("", &generics, "", &body));
-    }
+    // If a type cannot be written here, the compiler infers it.
+    let annotation = |ty| printer.ty(ty).unwrap_or_else(|| "_".into());
+    let (parameter, body) = match (kind, tagged(&inner["type"])) {
+        ("function", _) => return call(printer, &generics, name, inner),
+        ("assoc_type", _) => {
+            let own = angled(&arguments(&inner["generics"], true));
+            (format!("_: &{name}{own}"), String::new())
+        }
+        // Check arrays as slices, because lists such as `ALL` may grow.
+        (_, ("array", array)) => (
+            String::new(),
+            format!("let _: &[{}] = &{name};", annotation(&array["type"])),
+        ),
+        _ => (
+            String::new(),
+            format!("let _: {} = {name};", annotation(&inner["type"])),
+        ),
+    };
+    Some(check(&generics, &parameter, "", &body))
+}
+
+/// Returns the check that calls the function `name`.
+fn call(printer: Printer<'_>, generics: &Generics, name: &str, function: &Value) -> Option<String> {
     let (mut parameters, mut values) = (Vec::new(), Vec::new());
-    for (input, letter) in list(&inner["sig"]["inputs"]).iter().zip('a'..) {
+    for (input, letter) in list(&function["sig"]["inputs"]).iter().zip('a'..) {
         let ty = printer.ty(&input[1]);
         if ty.is_none() && tagged(&input[1]).0 == "impl_trait" {
             return None;
@@ -206,38 +249,34 @@ fn value(printer: Printer<'_>, outer: &Generics, name: &str, item: &Value) -> Op
         values.push(ty.as_ref().map_or("any()".into(), |_| letter.to_string()));
         parameters.extend(ty.map(|ty| format!("{letter}: {ty}")));
     }
-    let explicit = angled(&arguments(&inner["generics"], false));
+    let parameters = parameters.join(", ");
+
+    let explicit = angled(&arguments(&function["generics"], false));
     let separator = if explicit.is_empty() { "" } else { "::" };
-    let call = format!("{name}{separator}{explicit}({})", values.join(", "));
-    let (qualifier, call) = if inner["header"]["is_async"] == true {
-        ("async ", call + ".await")
+    let is_async = function["header"]["is_async"] == true;
+    let suffix = if is_async { ".await" } else { "" };
+    let call = format!("{name}{separator}{explicit}({}){suffix}", values.join(", "));
+
+    // Only a return type can name the bounds of an `impl Trait`.
+    let (result, body) = match printer.ty(&function["sig"]["output"]) {
+        Some(ty) if ty.contains("impl ") => (format!(" -> {ty}"), call),
+        Some(ty) => (String::new(), format!("let _: {ty} = {call};")),
+        None => (String::new(), format!("{call};")),
+    };
+    let check = check(generics, &parameters, &result, &body);
+    Some(if is_async {
+        format!("async {check}")
     } else {
-        ("", call)
-    };
-    let body = match &inner["sig"]["output"] {
-        Value::Null => format!("{call};"),
-        output => format!("let _: {} = {call};", annotation(output)),
-    };
-    Some(check(qualifier, &generics, &parameters.join(", "), &body))
+        check
+    })
 }
 
-fn check(qualifier: &str, generics: &Generics, parameters: &str, body: &str) -> String {
-    let head = head(generics, parameters, "");
-    format!("check!({qualifier}{head} {{ {body} }});")
-}
-
-/// Formats the signature of the function that contains a check.
-fn head(generics: &Generics, parameters: &str, result: &str) -> String {
+/// Formats the function that contains a check.
+fn check(generics: &Generics, parameters: &str, result: &str, body: &str) -> String {
     let declared = angled(&[&generics.lifetimes[..], &generics.parameters].concat());
-    let mut head = format!("fn f{declared}({parameters}) {result}");
-    if !generics.predicates.is_empty() {
-        head = format!(
-            "{} where {}",
-            head.trim_end(),
-            generics.predicates.join(", ")
-        );
-    }
-    head.trim_end().to_owned()
+    let predicates = generics.predicates.join(", ");
+    let keyword = if predicates.is_empty() { "" } else { " where " };
+    format!("fn f{declared}({parameters}){result}{keyword}{predicates} {{ {body} }}")
 }
 
 /// Returns the names of the generic parameters that a caller can specify.

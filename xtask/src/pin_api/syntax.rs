@@ -8,7 +8,9 @@ use super::index::{Index, list, tagged, text};
 
 /// Third-party items that appear in the public API. Each entry has the defining crate, the item's
 /// name, and the module that exports it.
-const FOREIGN: [(&str, &str, &str); 8] = [
+const FOREIGN: [(&str, &str, &str); 10] = [
+    ("http", "Method", "http"),
+    ("http", "Parts", "http::request"),
     ("http", "Request", "http"),
     ("http", "Response", "http"),
     ("proptest", "Strategy", "proptest::strategy"),
@@ -19,13 +21,8 @@ const FOREIGN: [(&str, &str, &str); 8] = [
     ("tracing", "Span", "tracing"),
 ];
 
-/// Standard traits that stable Rust cannot name.
-const UNSTABLE: [&str; 4] = [
-    "Freeze",
-    "StructuralPartialEq",
-    "TrivialClone",
-    "UnsafeUnpin",
-];
+/// Standard traits that a program cannot rely on. Stable Rust can name only `Drop`.
+const IGNORED: &str = "Drop Freeze StructuralPartialEq TrivialClone UnsafeUnpin";
 
 /// The generic parameters and `where` predicates of a check.
 #[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
@@ -58,6 +55,8 @@ impl Printer<'_> {
             "tuple" => format!("({})", join(inner, ", ", |ty| self.ty(ty))?),
             "slice" => format!("[{}]", self.ty(inner)?),
             "array" => format!("[{}; {}]", self.ty(&inner["type"])?, text(&inner["len"])),
+            "raw_pointer" if mutable => format!("*mut {}", self.ty(&inner["type"])?),
+            "raw_pointer" => format!("*const {}", self.ty(&inner["type"])?),
             "impl_trait" => format!("impl {}", self.bounds(inner)?),
             "borrowed_ref" => {
                 let lifetime = inner["lifetime"].as_str().map(|name| format!("{name} "));
@@ -114,6 +113,8 @@ impl Printer<'_> {
         let args = list(&inner["args"]).iter().map(|arg| match tagged(arg) {
             ("lifetime", name) => Some(text(name).to_owned()),
             ("type", ty) => self.ty(ty),
+            // Rustdoc omits the path of a constant such as `NAME_MAX`.
+            ("const", value) if text(&value["expr"]).contains('_') => None,
             ("const", value) => Some(text(&value["expr"]).to_owned()),
             _ => None,
         });
@@ -193,7 +194,7 @@ impl Printer<'_> {
 /// Returns the public path of an item from the standard library or a third-party crate.
 fn foreign(definition: &[&str]) -> Option<String> {
     match definition {
-        [.., name] if UNSTABLE.contains(name) => None,
+        [.., name] if IGNORED.split(' ').any(|it| it == *name) => None,
         ["core", "sync", "atomic", name] => Some(format!("std::sync::atomic::{name}")),
         ["std", "os", "fd", .., name] => Some(format!("std::os::fd::{name}")),
         ["core", "fmt", "Result"] | ["std", "io", .., "Result"] => {

@@ -1,6 +1,7 @@
 //! `cargo xtask release`, and the checks of a release that build the project in another way than
 //! the tests do.
 
+pub(crate) mod baseline;
 pub(crate) mod manifests;
 pub(crate) mod notices;
 

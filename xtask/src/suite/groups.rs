@@ -19,7 +19,7 @@ pub(crate) enum Group {
     Languages,
     /// The Helm chart, the packages and the web page
     Deploy,
-    /// Each feature by itself, the oldest dependencies, the API documentation, and third-party crates
+    /// Each feature by itself, old dependencies and samples, the API pages, and third-party crates
     Features,
     /// macOS, Windows, Arm, musl and the container image
     Platforms,
@@ -144,6 +144,7 @@ const AREAS: [(Group, &[&str]); 7] = [
             "tests/integrations",
             "tests/orders",
             "tests/outside",
+            "tests/public-api",
             "xtask/proto",
         ],
     ),

@@ -5,7 +5,9 @@ use clap::ValueEnum;
 use super::groups::Group;
 use super::targets;
 use crate::cargo::Cargo;
-use crate::checks::{alone, layers, lints, oldest_deps, platforms, purity, sizes};
+use crate::checks::{
+    alone, layers, lints, oldest_deps, platforms, purity, released_samples, sizes,
+};
 use crate::measure::bench;
 use crate::report::Report;
 use crate::workspace::Workspace;
@@ -106,6 +108,8 @@ pub(crate) enum Step {
     Alone,
     /// A service with its own TLS, and the models of applications, work with the oldest dependencies
     OldestDeps,
+    /// The Rust samples in the last release's documentation still compile; needs the git history
+    ReleasedSamples,
     /// The README's first command compiles without warnings
     Demo,
     /// The generated wire types match the message schema
@@ -195,6 +199,7 @@ impl Step {
             }
             Self::Alone
             | Self::OldestDeps
+            | Self::ReleasedSamples
             | Self::Demo
             | Self::Proto
             | Self::Doc
@@ -263,6 +268,7 @@ impl Step {
             Self::Packages => packages::check(workspace, report),
             Self::Alone => alone::run(workspace, report),
             Self::OldestDeps => oldest_deps::run(workspace, report),
+            Self::ReleasedSamples => released_samples::run(workspace, report),
             Self::Targets => platforms::type_check(workspace, report),
             Self::Wine => platforms::wine(workspace, report),
             Self::Qemu => platforms::qemu(workspace, report),
