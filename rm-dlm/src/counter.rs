@@ -58,6 +58,7 @@ impl ResourceType for CounterType {
     type Credit = Units;
     type Level = Units;
     const ID: TypeId = TypeId(8);
+    const IS_BUILT_IN: bool = true;
     const NAME: &'static str = "counter";
     const PROTECTS_VALUE: bool = true;
 

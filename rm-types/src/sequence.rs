@@ -40,6 +40,7 @@ impl ResourceType for SequenceType {
     type Credit = Units;
     type Level = Units;
     const ID: TypeId = TypeId(5);
+    const IS_BUILT_IN: bool = true;
     const NAME: &'static str = "sequence";
 
     fn capital(&self, _key: &ResourceKey) -> Units {

@@ -71,11 +71,6 @@ impl Credit for Units {
         if to.is_empty() { Self::empty() } else { *self }
     }
 
-    /// Returns `true` if both requests are nonempty and together exceed `capital`.
-    fn conflicts(&self, other: &Self, capital: &Self) -> bool {
-        !self.is_empty() && !other.is_empty() && self.0.saturating_add(other.0) > capital.0
-    }
-
     fn slice(&self, parts: u32) -> Self {
         Self(self.0 / u64::from(parts.max(1)))
     }

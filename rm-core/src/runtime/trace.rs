@@ -157,15 +157,6 @@ impl DeferredEvent {
     }
 }
 
-/// Warns that the epochs of a consumable type have credit in common.
-pub(super) fn on_repeated_credit(kind: &'static str) {
-    tracing::warn!(
-        target: TARGET, kind,
-        "the consumable credit of this type repeats in every epoch, such as after a server restart; \
-         to keep it unique, give each epoch its own part in `ResourceType::opening`"
-    );
-}
-
 /// Warns that `limit`, which is `value`, has refused a request. `peer` is absent for a local one.
 pub(super) fn on_limit(peer: Option<&str>, limit: &str, value: u64) {
     shielded(|| {

@@ -37,6 +37,8 @@ pub const LESS_LOSES_BY_ONE: u8 = 22;
 pub const LESS_LOSES_AMONG_MANY: u8 = 23;
 /// Decoding does not check the length of its input.
 pub const DECODE_IGNORES_THE_LENGTH: u8 = 24;
+/// A sum that overflows is taken to fit into the largest capital.
+pub const CONFLICT_SATURATES: u8 = 25;
 /// The first value of `FAULT` that injects no bug into the credit type. Tests use this and higher
 /// values to select bugs in their own `ResourceType` or `Level` implementations.
 pub const ELSEWHERE: u8 = 100;
@@ -117,8 +119,14 @@ impl<const FAULT: u8> Credit for Units<FAULT> {
     }
 
     fn conflicts(&self, other: &Self, capital: &Self) -> bool {
-        let above = self.0.saturating_add(other.0) > capital.0;
+        let above = self
+            .0
+            .checked_add(other.0)
+            .is_none_or(|sum| sum > capital.0);
         match FAULT {
+            CONFLICT_SATURATES => {
+                self.0.min(other.0) > 0 && self.0.saturating_add(other.0) > capital.0
+            }
             CONFLICT_IS_ONE_SIDED => above && self.0 > other.0,
             CONFLICT_IS_LOOSE => self.0 > 0 && other.0 > 0,
             EMPTY_CONFLICTS => above || self.is_empty() || other.is_empty(),

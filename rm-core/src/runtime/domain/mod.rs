@@ -46,7 +46,7 @@ use super::stats::totals::DomainCounters;
 use super::table::Table;
 use super::table::erased::AnyTable;
 use crate::id::{ResourceKey, Stamp, TypeId};
-use crate::resource::{FIRST_CUSTOM_ID, ResourceType};
+use crate::resource::{FIRST_CUSTOM_ID, ResourceType, assert_registrable};
 use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::time::Time;
 use crate::timestamp::HybridClock;
@@ -262,13 +262,14 @@ impl Domain {
     ///
     /// # Panics
     ///
-    /// Panics if a type with the same ID is already registered, or if the domain is already shared.
-    /// Register all types before cloning or using the domain.
+    /// Panics if the type's [ID](ResourceType::ID) is reserved or already registered, or if its
+    /// [epochs](ResourceType::opening) overlap. Also panics if the domain is already shared, so
+    /// register all types before cloning or using the domain.
     #[must_use]
     pub fn with_type<T: ResourceType>(mut self, resource_type: T) -> Self {
+        assert_registrable(&resource_type);
         let table = Arc::new(Table::new(resource_type, Arc::clone(self.context())));
         let id = table.kind_id();
-        super::unwind::shielded(|| table.warn_of_repeated_credit());
 
         let shared = match &mut self.0 {
             Reference::User(user) => Arc::get_mut(user).map(|user| &mut user.types),

@@ -45,8 +45,6 @@ use super::resource::Resource;
 use super::routing::fragments::{Reassembly, escape_of};
 use super::routing::mismatch::any_resource;
 use super::settings::{Role, UNKNOWN};
-use super::trace;
-use crate::credit::Credit as _;
 use crate::effect::Effects;
 use crate::handover::history::{MissingLedger, RootStatus};
 use crate::id::TypeId;
@@ -54,7 +52,7 @@ use crate::id::{LoanId, PeerId, ResourceKey};
 use crate::message::Message;
 use crate::owner::Owner;
 use crate::policy::Policy;
-use crate::resource::{Lending, ResourceType};
+use crate::resource::ResourceType;
 use crate::session::packet::Item;
 use crate::sync::{AtomicU64, IS_MODELLED, Mutex, Ordering};
 use crate::time::Time;
@@ -237,14 +235,6 @@ impl<T: ResourceType> Table<T> {
     #[inline]
     pub(super) fn kind_name(&self) -> &'static str {
         T::identity(&self.usual_capital).1
-    }
-
-    /// Logs a warning if the type would grant the same consumable credit in several epochs.
-    pub(super) fn warn_of_repeated_credit(&self) {
-        let opening = |epoch| T::opening(&self.usual_capital, epoch);
-        if T::LENDING == Lending::Consumable && !opening(1).meet(&opening(2)).is_empty() {
-            trace::on_repeated_credit(self.kind_name());
-        }
     }
 
     pub(super) fn capital(&self, key: &ResourceKey) -> T::Credit {

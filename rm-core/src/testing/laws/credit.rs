@@ -150,7 +150,7 @@ fn capital_laws<C: Credit>() -> [(&'static str, Law<C>); 11] {
 }
 
 /// Returns the laws of conflicts, slicing and encoding.
-fn use_laws<C: Credit>() -> [(&'static str, Law<C>); 7] {
+fn use_laws<C: Credit>() -> [(&'static str, Law<C>); 8] {
     [
         (
             "a conflicts with b  <=>  b conflicts with a",
@@ -163,6 +163,12 @@ fn use_laws<C: Credit>() -> [(&'static str, Law<C>); 7] {
             "a conflicts with b  =>  a + b is more than the capital",
             |a, b, _, capital| {
                 !a.conflicts(b, capital) || a.join(b).is_none_or(|ab| !capital.covers(&ab))
+            },
+        ),
+        (
+            "a <= capital, a + capital overflows  =>  a conflicts with the capital",
+            |a, _, _, capital| {
+                !capital.covers(a) || a.join(capital).is_some() || a.conflicts(capital, capital)
             },
         ),
         ("slice(a, n) <= a", |a, _, _, _| {

@@ -5,14 +5,10 @@
 
 /// Terms that occur in laws, with the methods that they stand for. The least basic term is first.
 const TERMS: &[(&str, &str)] = &[
-    (
-        "`classified_credit`",
-        "`ResourceType::classified_credit` (formerly `ResourceType::coloured`)",
-    ),
+    ("`classified_credit`", "`ResourceType::classified_credit`"),
     (
         "in_class",
-        "`ResourceType::in_class` and `ResourceType::class_of` (formerly `ResourceType::in_colour` \
-         and `ResourceType::colour_of`)",
+        "`ResourceType::in_class` and `ResourceType::class_of`",
     ),
     ("equality", "`PartialEq`, which is best derived"),
     ("is exact", "`Credit::join` and `Credit::less`"),
@@ -20,17 +16,11 @@ const TERMS: &[(&str, &str)] = &[
     ("access is", "`ResourceType::access`"),
     ("written_with", "`ResourceType::written_with`"),
     ("capital is always", "`ResourceType::capital`"),
-    (
-        "may_advance_fence",
-        "`ResourceType::may_advance_fence` (formerly `ResourceType::may_tick`)",
-    ),
-    (
-        "advances_fence",
-        "`ResourceType::advances_fence` (formerly `ResourceType::ticks`)",
-    ),
+    ("may_advance_fence", "`ResourceType::may_advance_fence`"),
+    ("advances_fence", "`ResourceType::advances_fence`"),
     (
         "shared credit",
-        "`ResourceType::shared` and `ResourceType::exclusive` (formerly `ResourceType::sole`)",
+        "`ResourceType::shared` and `ResourceType::exclusive`",
     ),
     ("an epoch", "`ResourceType::opening`"),
     (

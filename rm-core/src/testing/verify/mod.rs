@@ -86,6 +86,7 @@ use super::simulate::Failure;
 use crate::credit::{Credit, Opaque};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
+use crate::resource::registration::check_id;
 
 /// Maximum number of sample requests. Scenarios are generated for every pair of samples.
 pub const SAMPLES_MAX: usize = 6;
@@ -277,6 +278,9 @@ impl fmt::Display for Verified {
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failed {
+    /// The type has a reserved ID.
+    #[error("the type cannot be registered: {0}")]
+    Registration(String),
     /// The samples are not valid for the type.
     #[error("the samples cannot be used: {0}")]
     Samples(String),
@@ -343,6 +347,8 @@ fn check_laws<T: ResourceType>(
     samples: &Samples<T::Credit>,
 ) -> Result<CheckedLaws, Failed> {
     let capital = resource_type.capital(&any_key());
+    check_id::<T>(&capital).map_err(Failed::Registration)?;
+
     let budget = samples.budget;
     let amounts = without_panic(|| match samples.fault(&capital) {
         Some(fault) => Err(fault),

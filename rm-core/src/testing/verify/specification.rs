@@ -1,8 +1,5 @@
 //! Verification of a resource type against the conflict table that its author intends.
 
-use core::iter::once;
-use core::ops::RangeInclusive;
-
 use super::scenarios::Ask;
 use super::{
     Budget, CheckedLaws, Failed, Samples, Verified, check_laws, check_protocol, without_panic,
@@ -10,11 +7,9 @@ use super::{
 use crate::access::Access;
 use crate::credit::{Credit, Level, Opaque};
 use crate::modes::{ConflictTable, MODES_MAX};
+use crate::resource::registration::real_epochs;
 use crate::resource::{Lending, ResourceType};
 use crate::testing::any_key;
-
-/// The first epochs of servers that are set up between 2026 and 2050.
-const REAL_EPOCHS: RangeInclusive<u32> = 3_600_000..=16_000_000;
 
 const EPOCH_ADVICE: &str = "check `ResourceType::opening` and the capital: a server's first epoch \
                             is the number of minutes since 2020";
@@ -183,15 +178,8 @@ impl<T: ResourceType> Specification<T> {
 
     /// Checks that each epoch of a real server has its own credit, and enough for each mode.
     fn check_real_epochs(&self, capital: &T::Credit) -> Result<(), String> {
-        // Distances that are powers of two reveal an epoch number that is truncated.
-        let later = (0..u32::BITS).map(|bit| REAL_EPOCHS.start() + (1 << bit));
-        let between = later.take_while(|epoch| epoch < REAL_EPOCHS.end());
-
         let mut unused = capital.clone();
-        for epoch in once(*REAL_EPOCHS.start())
-            .chain(between)
-            .chain(once(*REAL_EPOCHS.end()))
-        {
+        for epoch in real_epochs() {
             let opening = without_panic(|| Ok(T::opening(capital, epoch)))
                 .map_err(|_| format!("`opening` panics in epoch {epoch}"))?;
             let found = format!("epoch {epoch} opens with {opening:?}");

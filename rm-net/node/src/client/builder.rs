@@ -312,7 +312,8 @@ impl ClientBuilder {
     ///
     /// # Panics
     ///
-    /// Panics if a type with the same ID is already registered.
+    /// Panics if the type's [ID](ResourceType::ID) is reserved or already registered, or if its
+    /// [epochs](ResourceType::opening) overlap.
     #[must_use]
     pub fn register<T: ResourceType>(mut self, resource_type: T) -> Self {
         self.types.register(resource_type);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rm_core::id::{ResourceKey, TypeId};
-use rm_core::resource::ResourceType;
+use rm_core::resource::{ResourceType, assert_registrable};
 use rm_core::runtime::Domain;
 #[cfg(feature = "dlm")]
 use rm_dlm::{CounterType, DlmType};
@@ -38,8 +38,10 @@ impl TypeList {
     ///
     /// # Panics
     ///
-    /// Panics if the list already contains a type with the same ID.
+    /// Panics if the type's ID is reserved or already in the list, or if its epochs overlap.
     pub fn register<T: ResourceType>(&mut self, resource_type: T) {
+        assert_registrable(&resource_type);
+
         let key = ResourceKey::new(b"any").expect("the name is valid");
         let (id, name) = T::identity(&resource_type.capital(&key));
         let register: Register = Arc::new(move |domain| domain.with_type(resource_type.clone()));
