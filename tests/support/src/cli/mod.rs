@@ -5,6 +5,7 @@ pub mod agent;
 pub mod cluster;
 pub mod http;
 pub mod library;
+#[cfg(feature = "schema")]
 pub mod schema;
 
 use std::path::Path;

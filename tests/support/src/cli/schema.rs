@@ -17,88 +17,35 @@ pub fn schemas(command: &str) -> Vec<Value> {
         .collect()
 }
 
-/// Collects violations of the supported subset of JSON Schema. Unknown fields are violations.
-fn faults(root: &Value, schema: &Value, value: &Value, path: &str, found: &mut Vec<String>) {
-    if let Some(of) = schema["$ref"].as_str() {
-        let pointer = of.trim_start_matches('#');
-        let mut target = root.pointer(pointer).expect("a definition").clone();
-        // Properties next to a reference extend the referenced definition.
-        for (name, property) in schema["properties"].as_object().into_iter().flatten() {
-            target["properties"][name] = property.clone();
-        }
-        return faults(root, &target, value, path, found);
+/// Makes every field that `schema` does not document a violation.
+fn forbid_unknown_fields(schema: &mut Value) {
+    let keywords = ["properties", "$ref", "oneOf", "anyOf"];
+    if keywords.iter().any(|it| schema.get(it).is_some()) {
+        schema["unevaluatedProperties"] = false.into();
     }
-    for choice in ["oneOf", "anyOf"] {
-        let Some(variants) = schema[choice].as_array() else {
-            continue;
-        };
-        let fits = |variant: &&Value| {
-            let mut wrong = Vec::new();
-            faults(root, variant, value, path, &mut wrong);
-            wrong.is_empty()
-        };
-        if !variants.iter().any(|variant| fits(&variant)) {
-            found.push(format!("{path}: {value} matches no variant"));
-        }
-    }
-    if schema
-        .get("const")
-        .is_some_and(|constant| constant != value)
-    {
-        found.push(format!("{path}: {value} is not {}", schema["const"]));
-    }
-    let kinds = match &schema["type"] {
-        Value::Array(kinds) => kinds.clone(),
-        Value::Null => Vec::new(),
-        kind => vec![kind.clone()],
-    };
-    let is = |kind: &Value| match kind.as_str() {
-        Some("array") => value.is_array(),
-        Some("boolean") => value.is_boolean(),
-        Some("integer") => value.is_u64() || value.is_i64(),
-        Some("null") => value.is_null(),
-        Some("number") => value.is_number(),
-        Some("object") => value.is_object(),
-        Some("string") => value.is_string(),
-        _ => false,
-    };
-    if !kinds.is_empty() && !kinds.iter().any(is) {
-        found.push(format!("{path}: {value} is not of type {}", schema["type"]));
-    }
-    if let Some(items) = value.as_array() {
-        for (index, item) in items.iter().enumerate() {
-            faults(
-                root,
-                &schema["items"],
-                item,
-                &format!("{path}[{index}]"),
-                found,
-            );
-        }
-    }
-    let Some(properties) = schema["properties"].as_object() else {
-        return;
-    };
-    for name in schema["required"].as_array().into_iter().flatten() {
-        if name.as_str().is_some_and(|name| value.get(name).is_none()) {
-            found.push(format!("{path}: {name} is missing"));
-        }
-    }
-    for (name, inside) in value.as_object().into_iter().flatten() {
-        match properties.get(name) {
-            Some(property) => faults(root, property, inside, &format!("{path}.{name}"), found),
-            None => found.push(format!("{path}: {name} is not documented")),
+    forbid_nested_unknown_fields(schema);
+}
+
+/// Leaves the fields of `schema` itself open, because a definition or a variant can be extended.
+fn forbid_nested_unknown_fields(schema: &mut Value) {
+    for (keyword, value) in schema.as_object_mut().into_iter().flatten() {
+        match (keyword.as_str(), value) {
+            ("items", items) => forbid_unknown_fields(items),
+            ("properties", Value::Object(all)) => all.values_mut().for_each(forbid_unknown_fields),
+            ("$defs", Value::Object(all)) => all.values_mut().for_each(forbid_nested_unknown_fields),
+            (_, Value::Array(all)) => all.iter_mut().for_each(forbid_nested_unknown_fields),
+            _ => {}
         }
     }
 }
 
-/// Asserts that `object` matches one of the schemas of `command`.
+/// Asserts that `object` matches one of the schemas of `command`, and has no undocumented field.
 pub fn check(command: &str, schemas: &[Value], object: &Value) {
-    let tries = schemas.iter().map(|schema| {
-        let mut found = Vec::new();
-        faults(schema, schema, object, command, &mut found);
-        found
+    let tries = schemas.iter().cloned().map(|mut schema| {
+        forbid_unknown_fields(&mut schema);
+        let validator = jsonschema::validator_for(&schema).expect("a valid schema");
+        Vec::from_iter(validator.iter_errors(object).map(|it| it.to_string()))
     });
     let fewest = tries.min_by_key(Vec::len).expect("a schema");
-    assert_eq!(fewest, [""; 0], "{object}");
+    assert_eq!(fewest, [""; 0], "{command}: {object}");
 }
