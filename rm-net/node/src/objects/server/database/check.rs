@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use rusqlite::ffi::{SQLITE_CANTOPEN, SQLITE_CORRUPT};
 use rusqlite::types::FromSql;
 use rusqlite::{Connection, OpenFlags, OptionalExtension as _};
@@ -80,9 +81,8 @@ pub(super) fn open_read_only(path: &Path) -> rusqlite::Result<Connection> {
     if log_path(path).exists() {
         return Connection::open_with_flags(path, flags);
     }
-    let bytes = path.as_os_str().as_encoded_bytes().iter();
-    let escaped: Vec<_> = bytes.map(|byte| format!("%{byte:02x}")).collect();
-    let uri = format!("file:{}?immutable=1", escaped.concat());
+    let escaped = percent_encode(path.as_os_str().as_encoded_bytes(), NON_ALPHANUMERIC);
+    let uri = format!("file:{escaped}?immutable=1");
     Connection::open_with_flags(uri, flags | OpenFlags::SQLITE_OPEN_URI)
 }
 
