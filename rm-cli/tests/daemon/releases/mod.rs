@@ -198,8 +198,9 @@ mod objects {
     #[test]
     fn awaited_client_is_named_after_a_crash() {
         let data = unpack(V0_1_6, "crashed-with-holder");
-        let mut command = rmd(data.path());
-        command.args(["--name", "n0"]);
+        let mut command = program(&RMD);
+        command.args(["--name", "n0", "--listen", "127.0.0.1:0", "--log", "warn"]);
+        command.arg("--data-dir").arg(data.path());
         let server = Running::start(command);
         let line = server.errors.find("has not claimed its locks");
         let line = line.expect("the server waits for the client");
