@@ -82,6 +82,10 @@ const (
 	answerTime = time.Second
 	// The time in which a working agent answers a follower.
 	followTime = 30 * time.Second
+	// The longest time between two checks of a deadline. Timers stop while the machine is suspended.
+	checkTime = time.Second
+	// The resolution of /proc/uptime.
+	bootClockTick = 10 * time.Millisecond
 	// A timeout that stands for no limit.
 	forever = 100 * 365 * 24 * time.Hour
 	// The most new requests in flight to one agent. A larger burst would delay the renewals.
@@ -167,7 +171,7 @@ func Acquire(ctx context.Context, agent, name string, options Options) (*Hold, e
 
 	request := newRequest(connections, []string{name}, map[string]any{"name": name}, options)
 	if request.timeout == forever {
-		request.silentUntil = time.Now().Add(request.lease)
+		request.silentUntil = now().Add(request.lease)
 	}
 	return request.acquire(ctx, ctx)
 }
@@ -210,7 +214,7 @@ func newRequest(agent *agent, names []string, fields map[string]any, options Opt
 		r.timeout = clamp(options.Timeout, 0, forever)
 	}
 
-	r.end = time.Now().Add(r.timeout)
+	r.end = now().Add(r.timeout)
 	if r.timeout == 0 {
 		r.end = r.end.Add(decisionTime)
 	}
@@ -259,7 +263,7 @@ func (r *request) acquire(ctx, parent context.Context) (*Hold, error) {
 		}
 
 		// A stopping agent refuses the request, and a killed agent forgets it.
-		left := time.Until(r.end)
+		left := until(r.end)
 		isStopping := errors.Is(err, ErrUnavailable) && !errors.Is(err, errNoAnswer)
 		if isStopping && r.timeout > 0 && left > 0 {
 			r.failure = err
@@ -278,23 +282,23 @@ func (r *request) acquire(ctx, parent context.Context) (*Hold, error) {
 // for an immediate answer, which distinguishes a busy lock from a stalled agent.
 func (r *request) wait(ctx context.Context, path string) (answer, error) {
 	if r.timeout != forever {
-		r.fields["timeout_ms"] = milliseconds(clamp(time.Until(r.end), 0, r.timeout))
+		r.fields["timeout_ms"] = milliseconds(clamp(until(r.end), 0, r.timeout))
 	}
 	method, target, body := "PUT", path, r.fields
 	decideBy := r.end.Add(graceTime)
 	giveUpAt := decideBy.Add(graceTime)
 
 	for failures := 0; ; {
-		limit := clamp(time.Until(decideBy), 0, r.lease/2)
+		limit := clamp(until(decideBy), 0, r.lease/2)
 		if body["known"] == nil {
-			limit = clamp(time.Until(giveUpAt), 0, clamp(r.lease/2, answerTime, forever))
+			limit = clamp(until(giveUpAt), 0, clamp(r.lease/2, answerTime, forever))
 		}
 		got, err := r.agent.call(ctx, method, target, body, limit)
 
 		switch {
-		case err == nil && time.Now().Before(got.deadline):
+		case err == nil && now().Before(got.deadline):
 			return got, nil
-		case err == nil && time.Now().After(decideBy):
+		case err == nil && now().After(decideBy):
 			return got, r.withdraw(path, ErrBusy)
 		case err == nil:
 			method, target, body = "POST", path+"/renew", map[string]any{"known": "waiting"}
@@ -308,13 +312,13 @@ func (r *request) wait(ctx context.Context, path string) (answer, error) {
 
 		// One failure may be due to an old connection.
 		failures, r.failure = failures+1, err
-		if time.Now().After(giveUpAt) || (failures > 1 && time.Now().After(r.silentUntil)) {
+		if now().After(giveUpAt) || (failures > 1 && now().After(r.silentUntil)) {
 			return got, r.withdraw(path, err)
 		}
 		if method == "POST" {
 			body = map[string]any{}
 		}
-		if err := sleep(ctx, backoff(failures, clamp(time.Until(r.end), 0, r.lease))); err != nil {
+		if err := sleep(ctx, backoff(failures, clamp(until(r.end), 0, r.lease))); err != nil {
 			return got, r.withdraw(path, err)
 		}
 	}
@@ -324,7 +328,7 @@ func (r *request) wait(ctx context.Context, path string) (answer, error) {
 // It waits briefly unless the agent is known to be unresponsive, because the process may exit next.
 func (r *request) withdraw(path string, cause error) error {
 	removed := make(chan error, 1)
-	go func() { removed <- r.agent.remove(path, time.Now().Add(r.lease)) }()
+	go func() { removed <- r.agent.remove(path, now().Add(r.lease)) }()
 	if errors.Is(cause, errNoAnswer) {
 		return cause
 	}
@@ -362,7 +366,7 @@ type Hold struct {
 
 func startHold(parent context.Context, r *request, path string, grant answer) *Hold {
 	hold := &Hold{agent: r.agent, path: path, names: r.names, grant: grant, deadline: grant.deadline}
-	hold.heldUntil = time.Now().Add(r.maxHold)
+	hold.heldUntil = now().Add(r.maxHold)
 	hold.turn = make(chan struct{}, 1)
 	hold.ctx, hold.cancel = context.WithCancel(parent)
 	hold.expire()
@@ -411,7 +415,7 @@ func (h *Hold) ValidFor() time.Duration {
 
 // checkLocked ends a hold whose time is over, and returns the time that is left.
 func (h *Hold) checkLocked() time.Duration {
-	leased, allowed := time.Until(h.deadline), time.Until(h.heldUntil)
+	leased, allowed := until(h.deadline), until(h.heldUntil)
 	switch {
 	case h.err != nil:
 		return 0
@@ -454,7 +458,7 @@ func (h *Hold) end(cause error) error {
 // expire ends the hold at its deadline, even if a renewal is stuck.
 func (h *Hold) expire() {
 	if left := h.ValidFor(); left > 0 {
-		time.AfterFunc(left, h.expire)
+		time.AfterFunc(clamp(left, 0, checkTime), h.expire)
 	}
 }
 
@@ -469,7 +473,7 @@ func (h *Hold) renew() {
 		if failures == 0 {
 			body["known"] = "held"
 		}
-		got, err := h.agent.call(context.Background(), "POST", h.path+"/renew", body, time.Until(h.deadline)*3/4)
+		got, err := h.agent.call(context.Background(), "POST", h.path+"/renew", body, until(h.deadline)*3/4)
 
 		switch {
 		case errors.Is(err, errNoAnswer):
@@ -653,10 +657,10 @@ type answer struct {
 // remove sends DELETE at least once, and repeats it until the agent answers or until deadline.
 func (a *agent) remove(path string, deadline time.Time) error {
 	for failures := 1; ; failures++ {
-		limit := clamp(time.Until(deadline)/2, answerTime, forever)
+		limit := clamp(until(deadline)/2, answerTime, forever)
 		_, err := a.call(context.Background(), "DELETE", path, nil, limit)
 
-		left := time.Until(deadline)
+		left := until(deadline)
 		if !errors.Is(err, errNoAnswer) || left <= 0 {
 			return err
 		}
@@ -686,7 +690,7 @@ func (a *agent) call(ctx context.Context, method, path string, body map[string]a
 		}
 	}
 
-	sent := time.Now() // The validity counts from before the request.
+	sent := now() // The validity counts from before the request.
 	response, err := a.transport.RoundTrip(request)
 	if err == nil {
 		defer response.Body.Close()
@@ -743,6 +747,67 @@ func sleep(ctx context.Context, duration time.Duration) error {
 	case <-timer.C:
 	}
 	return ctx.Err()
+}
+
+// now is like time.Now, but the result also advances while the machine is suspended.
+func now() time.Time {
+	current := time.Now()
+	return current.Add(clock.suspended(current))
+}
+
+func until(deadline time.Time) time.Duration { return deadline.Sub(now()) }
+
+// bootClock measures the time during which Go's monotonic clock has stopped.
+type bootClock struct {
+	// The kernel's boot clock. If it is nil, the wall clock is used.
+	uptime *os.File
+	start  time.Time
+
+	mutex sync.Mutex
+	// The wall clock at the last reading, in milliseconds. A suspension always changes it.
+	readAt int64
+	// Upper bounds on the boot clock's lead over the monotonic clock, at the start and now.
+	firstLead, lead time.Duration
+}
+
+var clock = newBootClock()
+
+func newBootClock() *bootClock {
+	c := &bootClock{start: time.Now()}
+	c.uptime, _ = os.Open("/proc/uptime")
+	lead, err := c.read()
+	if err != nil {
+		c.uptime = nil
+		lead, _ = c.read()
+	}
+	c.firstLead, c.lead = lead+bootClockTick, lead+bootClockTick
+	return c
+}
+
+// suspended returns how long the machine has been suspended since the program started.
+func (c *bootClock) suspended(current time.Time) time.Duration {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	if wall := current.UnixMilli(); wall != c.readAt {
+		c.readAt = wall
+		if lead, err := c.read(); err == nil && lead > c.lead {
+			c.lead = lead + bootClockTick
+		}
+	}
+	return c.lead - c.firstLead
+}
+
+// read returns the boot clock's lead. A pause between the two readings can only reduce the result.
+func (c *bootClock) read() (time.Duration, error) {
+	if c.uptime == nil {
+		return time.Duration(time.Now().UnixNano()) - time.Since(c.start), nil
+	}
+
+	var text [32]byte
+	length, _ := c.uptime.ReadAt(text[:], 0)
+	seconds, _, _ := strings.Cut(string(text[:length]), " ")
+	uptime, err := time.ParseDuration(seconds + "s")
+	return uptime - time.Since(c.start), err
 }
 
 func clamp(value, least, most time.Duration) time.Duration {

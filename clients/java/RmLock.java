@@ -3,6 +3,7 @@
 import java.io.ByteArrayOutputStream;
 import java.io.EOFException;
 import java.io.IOException;
+import java.io.RandomAccessFile;
 import java.net.InetSocketAddress;
 import java.net.SocketAddress;
 import java.net.StandardProtocolFamily;
@@ -76,7 +77,7 @@ public final class RmLock implements AutoCloseable {
   /** Limits the new requests in flight, because a larger burst would delay the renewals. */
   private static final Semaphore STARTS = new Semaphore(256, true);
 
-  private static final long START = System.nanoTime();
+  private static final BootClock CLOCK = new BootClock();
   private static final String DEFAULT_LABEL = describeProcess();
   private static final EventLoop LOOP = new EventLoop();
   /** Runs the application's callbacks, which must not delay a renewal. */
@@ -950,6 +951,7 @@ public final class RmLock implements AutoCloseable {
       }
       if (!tasks.isEmpty()) {
         lastBusy = now();
+        // The wait is short, because a selector's timeout stops while the machine is suspended.
         return Math.min(tasks.first().due - lastBusy, IDLE_TIME);
       } else if (now() < lastBusy + IDLE_TIME) {
         return lastBusy + IDLE_TIME - now();
@@ -1091,6 +1093,68 @@ public final class RmLock implements AutoCloseable {
     }
   }
 
+  /**
+   * A monotonic clock that, unlike {@link System#nanoTime}, also advances while the machine is
+   * suspended. Reading it allocates no memory.
+   */
+  private static final class BootClock {
+    /** The resolution of /proc/uptime. */
+    private static final long TICK = 10 * MILLISECOND;
+
+    private final long start = System.nanoTime();
+    private final byte[] text = new byte[32];
+    /** The kernel's boot clock, or null to use the wall clock. */
+    private RandomAccessFile uptime;
+    /** The wall clock at the last reading. A suspension always changes it. */
+    private long readAt;
+    /** An upper bound on the boot clock's lead over the monotonic clock. */
+    private long lead;
+
+    BootClock() {
+      try {
+        uptime = new RandomAccessFile("/proc/uptime", "r");
+      } catch (IOException | SecurityException ignored) {
+        // Only Linux has this file, and a sandbox can hide it.
+      }
+      if (read() == 0) {
+        uptime = null;
+      }
+    }
+
+    synchronized long now() {
+      long wall = System.currentTimeMillis();
+      if (wall != readAt) {
+        readAt = wall;
+        // A pause between the two readings can only reduce the difference.
+        long seen = read() - (System.nanoTime() - start);
+        if (seen > lead) {
+          lead = seen + TICK;
+        }
+      }
+      return System.nanoTime() - start + lead;
+    }
+
+    /** Returns the boot clock, or 0 after an error. */
+    private long read() {
+      if (uptime == null) {
+        return System.currentTimeMillis() * MILLISECOND;
+      }
+
+      try {
+        uptime.seek(0);
+        int length = uptime.read(text);
+        // The first field is a number of seconds with two decimals.
+        long hundredths = 0;
+        for (int index = 0; index < length && text[index] != ' '; index++) {
+          hundredths = text[index] == '.' ? hundredths : 10 * hundredths + text[index] - '0';
+        }
+        return hundredths * TICK;
+      } catch (IOException error) {
+        return 0;
+      }
+    }
+  }
+
   /** Creates a thread that keeps neither the class loader nor the locals of its creator. */
   private static Thread daemon(Runnable task, String name) {
     Thread thread = new Thread(null, task, name, 0, false);
@@ -1111,7 +1175,7 @@ public final class RmLock implements AutoCloseable {
   }
 
   private static long now() {
-    return System.nanoTime() - START;
+    return CLOCK.now();
   }
 
   private static long clamp(long value, long least, long most) {

@@ -2,6 +2,7 @@
 // API. This file has no dependencies, so you can also copy it. It needs Node.js 18 or later.
 
 import { randomUUID } from "node:crypto";
+import { openSync, readSync } from "node:fs";
 import http from "node:http";
 import { basename } from "node:path";
 
@@ -16,6 +17,10 @@ const GRACE_MS = 200;
 const ANSWER_MS = 1000;
 // The time in which a working agent answers a follower.
 const FOLLOW_MS = 30_000;
+// The longest time between two checks of a deadline. Timers stop while the machine is suspended.
+const CHECK_MS = 1000;
+// The resolution of /proc/uptime.
+const BOOT_CLOCK_TICK_MS = 10;
 // The most renewals that are retried concurrently once the agent answers again.
 const RETRIES_MAX = 64;
 // The longest path of a Unix socket, in bytes.
@@ -143,14 +148,14 @@ class LockRequest {
     this.#signal = signal;
     this.#leaseMs = Math.ceil(clamp(leaseMs || 10_000, 1000, 3_600_000));
     this.#timeoutMs = (timeoutMs ?? Infinity) < 2 ** 53 ? Math.max(timeoutMs, 0) : Infinity;
-    this.#end = this.#silentUntil = performance.now() + (this.#timeoutMs || DECISION_MS);
+    this.#end = this.#silentUntil = now() + (this.#timeoutMs || DECISION_MS);
     this.#fields = { ...target, type, mode, label: label ?? DEFAULT_LABEL, lease_ms: this.#leaseMs };
     if (releaseOnExit) this.#fields.release_on_exit = true;
   }
 
   /** Makes a request without a timeout fail if the agent gives no first answer within the lease. */
   requireFirstAnswer() {
-    if (this.#timeoutMs === Infinity) this.#silentUntil = performance.now() + this.#leaseMs;
+    if (this.#timeoutMs === Infinity) this.#silentUntil = now() + this.#leaseMs;
   }
 
   async acquire(renewalOptions) {
@@ -163,7 +168,7 @@ class LockRequest {
         return new Hold(this.#agent, path, grant, terms, renewalOptions);
       } catch (error) {
         // A stopping agent refuses the request, and a killed agent forgets it.
-        const left = this.#end - performance.now();
+        const left = this.#end - now();
         const mayPass = error?.status === 503 && this.#timeoutMs > 0 && left > 0;
         if (!mayPass && error?.code !== "lost") throw error;
         await sleep(backoff(attempts, left), { signal: this.#signal });
@@ -187,7 +192,7 @@ class LockRequest {
    */
   async #renewUntilDecided(path) {
     if (this.#timeoutMs !== Infinity) {
-      this.#fields.timeout_ms = Math.ceil(clamp(this.#end - performance.now(), 0, this.#timeoutMs));
+      this.#fields.timeout_ms = Math.ceil(clamp(this.#end - now(), 0, this.#timeoutMs));
     }
     const options = { signal: this.#signal };
     let [method, target, body] = ["PUT", path, this.#fields];
@@ -196,21 +201,21 @@ class LockRequest {
 
     for (let failures = 0; ; ) {
       const limit = body.known
-        ? clamp(decideBy - performance.now(), 1, this.#leaseMs / 2)
-        : clamp(giveUpAt - performance.now(), 1, Math.max(this.#leaseMs / 2, ANSWER_MS));
+        ? clamp(decideBy - now(), 1, this.#leaseMs / 2)
+        : clamp(giveUpAt - now(), 1, Math.max(this.#leaseMs / 2, ANSWER_MS));
       try {
         const answer = await call(this.#agent, method, target, body, limit, options);
-        if (performance.now() < answer.deadline) return answer;
-        if (performance.now() > decideBy) throw new LockError("busy", "the lock is busy");
+        if (now() < answer.deadline) return answer;
+        if (now() > decideBy) throw new LockError("busy", "the lock is busy");
         [method, target, body] = ["POST", `${path}/renew`, { known: "waiting" }];
         [failures, this.#silentUntil] = [0, this.#end];
       } catch (error) {
-        if (error?.code !== "network" || performance.now() > giveUpAt) throw error;
+        if (error?.code !== "network" || now() > giveUpAt) throw error;
         // One failure may be due to an old connection.
-        if (++failures > 1 && performance.now() > this.#silentUntil) throw error;
+        if (++failures > 1 && now() > this.#silentUntil) throw error;
 
         if (method === "POST") body = {};
-        const time = Math.min(this.#end - performance.now(), this.#leaseMs);
+        const time = Math.min(this.#end - now(), this.#leaseMs);
         await sleep(backoff(failures, time), options);
       }
     }
@@ -221,7 +226,7 @@ class LockRequest {
    * agent is known to be unresponsive, because the process may exit next.
    */
   async #withdraw(path, cause) {
-    const deadline = performance.now() + this.#leaseMs;
+    const deadline = now() + this.#leaseMs;
     const removed = remove(this.#agent, path, deadline, { isBackground: true }).catch(() => {});
     if (cause?.code === "network") return;
 
@@ -253,7 +258,7 @@ class Hold {
   constructor(agent, path, grant, { locks, maxHoldMs }, options) {
     [this.#agent, this.#path, this.#options] = [agent, path, options];
     this.#deadline = grant.deadline;
-    this.#heldUntil = performance.now() + maxHoldMs;
+    this.#heldUntil = now() + maxHoldMs;
 
     this.#tokens = String(grant.fence ?? grant.fences);
     if (locks) this.fences = new Map(locks.map(({ name }, at) => [name, BigInt(grant.fences[at])]));
@@ -276,7 +281,7 @@ class Hold {
 
   validFor() {
     if (this.#loss !== undefined) return 0;
-    const left = Math.min(this.#deadline, this.#heldUntil) - performance.now();
+    const left = Math.min(this.#deadline, this.#heldUntil) - now();
     if (left > 0) return left;
 
     const isOverdue = this.#heldUntil <= this.#deadline;
@@ -310,8 +315,8 @@ class Hold {
   }
 
   #expire() {
-    const left = this.validFor();
-    if (left > 0) this.#expiry = setTimeout(() => this.#expire(), left).unref();
+    const delay = Math.min(this.validFor(), CHECK_MS);
+    if (delay > 0) this.#expiry = setTimeout(() => this.#expire(), delay).unref();
   }
 
   async #renew() {
@@ -321,7 +326,7 @@ class Hold {
       try {
         // After a failure, the agent must answer immediately.
         const body = isRetry ? {} : { known: "held" };
-        const limit = (this.#deadline - performance.now()) * 0.75;
+        const limit = (this.#deadline - now()) * 0.75;
         const answer = await call(this.#agent, "POST", path, body, limit, this.#options);
         const tokens = String(answer.fence ?? answer.fences);
         if (tokens !== this.#tokens) throw new Error("the token has changed");
@@ -380,11 +385,11 @@ class Retries {
 async function remove(agent, path, deadline, options) {
   for (let failures = 1; ; failures++) {
     try {
-      const limit = Math.max((deadline - performance.now()) / 2, ANSWER_MS);
+      const limit = Math.max((deadline - now()) / 2, ANSWER_MS);
       await call(agent, "DELETE", path, undefined, limit, options);
       return;
     } catch (error) {
-      const left = deadline - performance.now();
+      const left = deadline - now();
       if (error.code !== "network" || left <= 0) throw error;
       await sleep(backoff(failures, left), options);
     }
@@ -407,7 +412,7 @@ function call(agent, method, path, body, limit, { signal, isBackground } = {}) {
     };
 
     request.once("socket", (socket) => {
-      sent = performance.now(); // The validity counts from before the request is written.
+      sent = now(); // The validity counts from before the request is written.
       if (isBackground) socket.unref();
     });
     request.on("error", fail).once("response", (response) => {
@@ -476,6 +481,55 @@ function sleep(duration, { signal, isBackground } = {}) {
 /** Returns the pause after some failures, which leaves time for more attempts within `left`. */
 function backoff(failures, left) {
   return clamp(left / 4, PAUSE_MS / 5, PAUSE_MS * 2 ** (Math.min(failures, 5) - 1));
+}
+
+/** Like `performance.now`, but this clock also advances while the machine is suspended. */
+class BootClock {
+  /** The descriptor of the kernel's boot clock. If it is undefined, the wall clock is used. */
+  #uptime;
+  #text = Buffer.alloc(32);
+  /** The wall clock at the last reading. A suspension always changes it. */
+  #readAt;
+  /** An upper bound on the boot clock's lead over `performance.now`. */
+  #lead;
+
+  constructor() {
+    try {
+      this.#uptime = openSync("/proc/uptime");
+    } catch {
+      // Only Linux has this file, and a sandbox can hide it.
+    }
+    if (!(this.#read() > 0)) this.#uptime = undefined;
+    this.#lead = this.#read() - performance.now() + BOOT_CLOCK_TICK_MS;
+  }
+
+  now() {
+    const wall = Date.now();
+    if (wall !== this.#readAt) {
+      this.#readAt = wall;
+      // A pause between the two readings can only reduce the difference.
+      const lead = this.#read() - performance.now();
+      if (lead > this.#lead) this.#lead = lead + BOOT_CLOCK_TICK_MS;
+    }
+    return performance.now() + this.#lead;
+  }
+
+  /** Returns the boot clock, or NaN after an error. */
+  #read() {
+    if (this.#uptime === undefined) return Date.now();
+    try {
+      const length = readSync(this.#uptime, this.#text, 0, this.#text.length, 0);
+      return 1000 * parseFloat(this.#text.toString("latin1", 0, length));
+    } catch {
+      return NaN;
+    }
+  }
+}
+
+const clock = new BootClock();
+
+function now() {
+  return clock.now();
 }
 
 function clamp(value, least, most) {

@@ -1,0 +1,60 @@
+"""A hold's deadline counts the time during which the machine is suspended.
+
+A test cannot suspend the machine. Each participant gets a private `/proc/uptime` instead, which the
+test advances. The participant's monotonic clock and timers then lag behind, as after a suspension.
+"""
+
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from conftest import COMMANDS, OVER_HTTP, Deployment
+from processes import DEADLINE, finish, running
+
+# No timer of this lease expires during a test.
+pytestmark = pytest.mark.parametrize("lease", ["5m"])
+
+UNSHARE = ["unshare", "--map-root-user", "--mount"]
+
+
+@pytest.fixture
+def uptime(tmp_path: Path) -> Path:
+    (tmp_path / "uptime").write_text("1000.00 0.00\n")
+    return tmp_path / "uptime"
+
+
+@pytest.fixture(params=OVER_HTTP)
+def holder(request: pytest.FixtureRequest, deployment: Deployment, uptime: Path) -> Iterator[Any]:
+    """A participant that holds a lock, and only waits for its loss or for input."""
+    if subprocess.run([*UNSHARE, "true"], check=False).returncode != 0:
+        pytest.skip("this machine does not allow user namespaces")
+
+    mount = ["sh", "-c", 'mount --bind "$0" /proc/uptime && exec "$@"', uptime]
+    hold = [*COMMANDS[request.param], "hold", deployment.apis[0], "a", "lease_ms=300000"]
+    with running(*UNSHARE, *mount, *hold) as participant:
+        assert participant.stdout.readline().startswith("held")
+        yield participant
+
+
+def suspend(uptime: Path, seconds: int) -> None:
+    # The participant must never read an empty file.
+    with uptime.open("r+") as file:
+        file.write(str(1000 + seconds))
+
+
+def test_suspension_beyond_the_deadline_ends_the_hold(holder: Any, uptime: Path) -> None:
+    suspend(uptime, 400)
+    holder.wait(DEADLINE)
+    assert holder.stdout.read() == "lost\n"
+
+
+def test_hold_survives_a_shorter_suspension(holder: Any, uptime: Path) -> None:
+    suspend(uptime, 100)
+    with pytest.raises(subprocess.TimeoutExpired):
+        holder.wait(1.5)
+
+    holder.stdin.write("\n")
+    assert finish(holder) == "released"
