@@ -30,7 +30,7 @@ from ._native import (
     has_seen_loss,
     release_after_finalization,
 )
-from ._wait import wait
+from ._wait import end_waits_of_closed_loops, wait
 
 # How long an exiting process waits for daemon threads to release their locks, in seconds.
 _HOLDER_TIMEOUT = 0.25
@@ -76,6 +76,7 @@ def _log_events(process: int) -> None:
             return
         # A failing handler of the application must not end this thread.
         with contextlib.suppress(Exception):
+            end_waits_of_closed_loops()
             _log.flush()
             _log.report_self_waits()
             if _is_abandoned():

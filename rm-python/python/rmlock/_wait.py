@@ -5,11 +5,13 @@ A wait must not log, because a blocked handler would delay a grant, a timeout or
 
 from __future__ import annotations
 
+import os
 import select
 import sys
 import time
+import weakref
 from types import BuiltinFunctionType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from ._errors import UsageError
 from ._native import Notifier, Operation
@@ -102,23 +104,35 @@ def running_task() -> asyncio.Task[Any] | None:
 
 
 async def wait_async(operation: Operation[_T], on_wait: Callable[[], None] | None = None) -> _T:
-    """Suspends the current asyncio task."""
+    """Suspends the current asyncio task. The operation ends if the event loop is closed."""
     with operation:
         current_task()
         if on_wait and not operation.poll():
             on_wait()
-        while not operation.poll():
+        if not operation.poll():
             # Synchronous programs should not pay for this import.
             import asyncio
 
             loop = asyncio.get_running_loop()
-            try:
-                waiters = _waiters.get(loop) or _LoopWaiters(loop)
-            except OSError:
-                await asyncio.sleep(_POLL_INTERVAL)
-            else:
-                await waiters.wait(operation, asyncio.Event())
+            waiters = _waiters.get(id(loop)) or _LoopWaiters(loop)
+            await waiters.wait(operation, asyncio.Event())
         return operation.result()
+
+
+def end_waits_of_closed_loops() -> None:
+    """Ends the waits that `_Reader` has missed.
+
+    A traceback can keep a reader alive, and a loop has no reader while no descriptor is available.
+    """
+    for reference in _waiters.valuerefs():
+        if waiters := reference():
+            waiters.end_if_closed()
+
+
+class _Wait(NamedTuple):
+    operation: Operation[Any]
+    woken: asyncio.Event
+    task: asyncio.Task[Any] | None
 
 
 class _LoopWaiters:
@@ -126,17 +140,16 @@ class _LoopWaiters:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._notifier = Notifier()
-        self._events: dict[int, asyncio.Event] = {}
-        loop.add_reader(self._notifier.fileno(), self._wake)
-        _waiters[loop] = self
+        self._notifier: Notifier | None = None
+        self._waits: dict[int, _Wait] = {}
+        _waiters[id(loop)] = self
 
     async def wait(self, operation: Operation[_T], woken: asyncio.Event) -> None:
         key = id(operation)
-        self._events[key] = woken
+        self._waits[key] = _Wait(operation, woken, current_task())
         try:
-            while not operation.poll(self._notifier, key):
-                delay = operation.delay()
+            while not operation.poll(self._listen(), key):
+                delay = operation.delay() if self._notifier else _POLL_INTERVAL
                 timer = None if delay is None else self._loop.call_later(delay, woken.set)
                 try:
                     await woken.wait()
@@ -145,18 +158,70 @@ class _LoopWaiters:
                         timer.cancel()
                 woken.clear()
         finally:
-            del self._events[key]
-            # A forked child shares the loop's epoll instance with its parent.
-            if not self._events and not self._notifier.is_inherited():
-                del _waiters[self._loop]
-                self._loop.remove_reader(self._notifier.fileno())
-                # The traceback of a failed task would keep the descriptor open.
-                del self._notifier
+            self._waits.pop(key, None)
+            if not self._waits:
+                self._stop_listening()
 
-    def _wake(self) -> None:
-        for key in self._notifier.take():
-            if key in self._events:
-                self._events[key].set()
+    def _listen(self) -> Notifier | None:
+        """Returns the notifier that the loop watches, or `None` if no descriptor is available."""
+        if self._notifier is None:
+            try:
+                self._notifier = Notifier()
+                self._loop.add_reader(self._notifier.fileno(), _Reader(self))
+            except OSError:
+                self._notifier = None
+        return self._notifier
+
+    def _stop_listening(self) -> None:
+        _waiters.pop(id(self._loop), None)
+        # A forked child shares the loop's epoll instance with its parent.
+        if self._notifier and not self._notifier.is_inherited():
+            self._loop.remove_reader(self._notifier.fileno())
+            # The traceback of a failed task would keep the descriptor open.
+            self._notifier = None
+
+    def wake(self) -> None:
+        for key in self._notifier.take() if self._notifier else ():
+            if key in self._waits:
+                self._waits[key].woken.set()
+
+    def end_if_closed(self) -> None:
+        """Ends the waits if the loop is closed, because their tasks can never resume."""
+        if not self._waits or not self._loop.is_closed():
+            return
+        # Only one thread can remove the entry, and a forked child has none.
+        if _waiters.pop(id(self._loop), None) is None:
+            return
+
+        # The requests end first, because the application's cleanup can block.
+        waits = self._waits.copy().values()
+        for each in waits:
+            each.operation.__exit__()
+
+        # Garbage collection would also close these coroutines. They release the locks that they
+        # hold while they wait, such as the first locks of a group.
+        for task in (each.task for each in waits if each.task):
+            coroutine: Any = task.get_coro()
+            try:
+                coroutine.close()
+            except BaseException as error:
+                message = "a task that waited for a lock failed when its event loop was closed"
+                self._loop.call_exception_handler({"message": message, "exception": error})
 
 
-_waiters: dict[asyncio.AbstractEventLoop, _LoopWaiters] = {}
+class _Reader:
+    """The callback for a notifier. An event loop drops its callbacks when it is closed."""
+
+    def __init__(self, waiters: _LoopWaiters) -> None:
+        self._waiters = waiters
+
+    def __call__(self) -> None:
+        self._waiters.wake()
+
+    def __del__(self) -> None:
+        self._waiters.end_if_closed()
+
+
+# The waiters by the ID of their loop. A strong reference would keep an abandoned loop alive.
+_waiters: weakref.WeakValueDictionary[int, _LoopWaiters] = weakref.WeakValueDictionary()
+os.register_at_fork(after_in_child=_waiters.clear)
