@@ -7,13 +7,16 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use futures_util::future::{AbortHandle, BoxFuture, FutureExt as _, Shared, abortable, select};
+use futures_util::future::{
+    AbortHandle, BoxFuture, FutureExt as _, Shared, abortable, join, select,
+};
 use pyo3::prelude::*;
 use rm_core::inspect::Query;
 use rm_process::{ProcessBound, ProcessLocal, Unpoisoned as _};
 
 use crate::backend::ConnectedClient;
 use crate::descriptors::check_descriptors;
+use crate::discarded;
 use crate::error::ConnectFailure;
 use crate::settings::{ConnectSettings, RemoteSettings};
 
@@ -141,9 +144,17 @@ impl LazyClient {
         }
     }
 
-    /// Rejects further requests, and disconnects if all guards are released `within` the given time.
+    /// Rejects further requests, releases the holds of discarded guards, and disconnects if all
+    /// other guards are released `within` the given time.
     pub(crate) async fn close(&self, within: Duration) -> bool {
         self.state.lock().unpoisoned().is_closed = true;
+        // The shutdown starts first, so that a waiting request fails instead of getting the lock.
+        let release = async { discarded::release(self) };
+        join(self.disconnect(within), release).await.0
+    }
+
+    /// Fails the waiting requests, and disconnects after the last release.
+    async fn disconnect(&self, within: Duration) -> bool {
         if self.disconnect_if_idle().await {
             return true;
         }

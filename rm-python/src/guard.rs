@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use crate::arguments::{self, optional_seconds};
 use crate::backend::Backend;
 use crate::connection::{LazyClient, ProcessConnection};
+use crate::discarded;
 use crate::error::{UsageError, inherited, invalid, lost, not_acquired, report_misuse};
 use crate::exit::on_loss;
 use crate::granted::GrantedAccess;
@@ -45,7 +46,13 @@ struct PyGuardState {
     lost: Option<LostReason>,
 }
 
-struct PyGuardHold {
+/// What the garbage collection of a guard does with its hold.
+enum OnCollection {
+    Release,
+    HoldUntilClose,
+}
+
+pub(crate) struct PyGuardHold {
     granted: GrantedAccess,
     connection: Arc<ProcessConnection>,
     registration: ClaimRegistration,
@@ -54,6 +61,7 @@ struct PyGuardHold {
     released: Option<watch::Sender<()>>,
     /// Whether a request has logged that it waits for the release of this lost hold.
     was_reported: bool,
+    on_collection: OnCollection,
     /// The token that makes the closing of a local client wait for this hold.
     _counted: Option<watch::Receiver<()>>,
 }
@@ -116,6 +124,7 @@ impl PyGuard {
             registration: ClaimRegistration::hold(caller, claim),
             released: None,
             was_reported: false,
+            on_collection: OnCollection::Release,
             _counted: counted,
         });
         let state = ProcessBound::new(Mutex::new(PyGuardState { hold, lost: None }));
@@ -429,6 +438,11 @@ impl PyGuard {
         }))
     }
 
+    /// Makes the hold outlast this guard, unless the guard is released.
+    fn _hold_until_close(&self) -> PyResult<()> {
+        self.with_hold(|hold| hold.on_collection = OnCollection::HoldUntilClose)
+    }
+
     /// Returns `True` if this process has yet to release the guard, even if the lock was lost.
     pub(crate) fn _needs_release(&self) -> bool {
         self.with_hold(|_| ()).is_ok()
@@ -463,10 +477,24 @@ impl PyGuard {
 }
 
 impl Drop for PyGuard {
-    /// Releases a guard that is collected while it holds the lock, and reports it.
+    /// Releases a guard that is collected while it holds the lock, and reports it. The hold of a
+    /// discarded guard continues instead.
     fn drop(&mut self) {
-        if self.state.get_mut().unpoisoned().hold.is_some() && self.end().is_some() {
-            report_misuse("dropped_guard", &self.resource.name);
+        if ProcessBound::is_inherited(&self.state) {
+            return;
+        }
+        let Some(hold) = self.state.get_mut().unpoisoned().hold.take() else {
+            return;
+        };
+
+        match hold.on_collection {
+            OnCollection::HoldUntilClose => discarded::keep(hold, Arc::clone(&self.resource)),
+            OnCollection::Release => {
+                // The process must exit promptly after a loss, which this call records.
+                hold.why_lost();
+                drop(hold);
+                report_misuse("dropped_guard", &self.resource.name);
+            }
         }
     }
 }

@@ -16,6 +16,7 @@ mod backend;
 mod connection;
 mod connector;
 mod descriptors;
+mod discarded;
 mod error;
 mod exit;
 mod granted;

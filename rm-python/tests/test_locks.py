@@ -83,7 +83,7 @@ def test_semaphore_counts_units_across_clients(client, address, name):
 
 def test_collected_guard_warns_and_releases(lock, other):
     with pytest.warns(ResourceWarning, match="garbage collected"):
-        lock.write().acquire()
+        [lock.write().acquire()].clear()
     assert is_granted(other.write, DEADLINE)
 
 

@@ -13,7 +13,10 @@ from processes import DEADLINE, finish, python, rmd, until
 
 @pytest.mark.parametrize(
     ("code", "text"),
-    [("if lock.write().acquire(): pass", "garbage collected"), ("lock.write()", "never used")],
+    [
+        ("guard = lock.write().acquire(); del guard", "garbage collected"),
+        ("lock.write()", "never used"),
+    ],
 )
 def test_statement_that_protects_nothing_is_reported(script, code, text):
     with script(code) as child:

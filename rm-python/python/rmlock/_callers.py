@@ -1,47 +1,55 @@
-"""Inspection of the code that acquires a lock object, for idioms that would strand its hold."""
+"""Inspection of the code that acquires a lock, for idioms that would strand or drop its hold."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
-import opcode
 import sys
 from types import FrameType
 from typing import Any
 
+from ._bytecode import Use, call_site
+from ._wait import running_task
 
-def _opcodes(names: str) -> frozenset[int]:
-    return frozenset(opcode.opmap[name] for name in names.split() if name in opcode.opmap)
-
-
-# The instructions of CPython 3.10 to 3.14 that start a `with` statement, and those that pass the
-# result of a call or an `await` on to the next instruction.
-_WITH = _opcodes("SETUP_WITH BEFORE_WITH BEFORE_ASYNC_WITH LOAD_SPECIAL")
-_PASS_ON = _opcodes("CACHE COPY END_SEND JUMP_BACKWARD_NO_INTERRUPT RESUME YIELD_FROM YIELD_VALUE")
-_RETURN = opcode.opmap["RETURN_VALUE"]
-_INSTRUCTION_BYTES = 2
+# `CO_GENERATOR` and `CO_COROUTINE` of the module `inspect`, which is slow to import.
+_RESUMABLE_FLAGS = 0x20 | 0x80
 
 
-def result_enters_with() -> bool:
-    """Returns `True` if a `with` statement is about to enter the calling function's result.
+def use_of_result() -> Use:
+    """Returns what the application will do with the result of the function that calls this one.
 
-    `acquire` returns a plain `bool`, which cannot release the lock when that statement fails.
+    The search follows `return` statements. It ends at the outermost coroutine of a task, because
+    the frames of the event loop do not receive the task's result.
     """
-    frame = sys._getframe(1).f_back
-    while frame:
-        consumer = _next_opcode(frame)
-        if consumer != _RETURN:
-            return consumer in _WITH
-        frame = frame.f_back
-    return False
+    callee = sys._getframe(1)
+    while frame := callee.f_back:
+        use, is_await, _ = call_site(frame)
+        if is_await != bool(callee.f_code.co_flags & _RESUMABLE_FLAGS):
+            break
+        if use is not Use.RETURNS:
+            return use
+        callee = frame
+    return _use_after_wait_for(callee) if sys.version_info < (3, 12) else Use.OTHER
 
 
-def _next_opcode(frame: FrameType) -> int | None:
-    code = frame.f_code.co_code
-    for offset in range(frame.f_lasti + _INSTRUCTION_BYTES, len(code), _INSTRUCTION_BYTES):
-        if code[offset] not in _PASS_ON:
-            return code[offset]
-    return None
+def _use_after_wait_for(outermost: FrameType) -> Use:
+    """Continues the search in the task that has passed the current task to `asyncio.wait_for`."""
+    task: Any = running_task()
+    if not task or getattr(task.get_coro(), "cr_frame", None) is not outermost:
+        return Use.OTHER
+
+    caller: Any = caller_of_wait_for(task)
+    coroutine: Any = None if caller is task else caller.get_coro()
+    frames = []
+    while frame := getattr(coroutine, "cr_frame", None):
+        frames.append(frame)
+        coroutine = coroutine.cr_await
+
+    # The innermost frame must be that of `wait_for`, which returns the result later.
+    if not frames or frames.pop().f_code.co_name != "wait_for":
+        return Use.OTHER
+    uses = (call_site(frame).use for frame in reversed(frames))
+    return next((use for use in uses if use is not Use.RETURNS), Use.OTHER)
 
 
 def caller_of_wait_for(task: Any) -> object:

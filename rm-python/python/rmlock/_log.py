@@ -60,7 +60,7 @@ def _describe(frame: FrameType, line: int | None) -> str:
 def dropped_guard(name: str) -> None:
     text = f"the guard for '{name}' was garbage collected, which released the lock"
     # Python hides a ResourceWarning by default.
-    _report(f"{text}: use `with`, keep the result of acquire(), or use client.lock(name)")
+    _report(f"{text}: use `with`, keep the guard until its release(), or use client.lock(name)")
     warnings.warn(text, ResourceWarning, stacklevel=2)
 
 

@@ -10,6 +10,8 @@ import _thread
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 from . import _process
+from ._bytecode import Use
+from ._callers import use_of_result
 from ._decorate import F, decorate
 from ._errors import UsageError
 from ._native import Guard, Handle, Request, RwLock, Semaphore, TypedLock
@@ -41,19 +43,31 @@ def _reject_arguments(request: Request) -> NoReturn:
 
 
 def acquire(self: Request, *args: object, **kwargs: object) -> Guard:
-    """Waits for the lock and returns its guard, which you must keep and release."""
+    """Waits for the lock and returns its guard.
+
+    If the calling statement discards the guard or only tests it, the lock stays held until the
+    client is closed or the program exits.
+    """
     if args or kwargs:
         _reject_arguments(self)
-    thread = _thread.get_ident()
-    return self._try_cached(thread, 0) or wait(_start(self, thread, 0))
+
+    use, thread = use_of_result(), _thread.get_ident()
+    guard = self._try_cached(thread, 0) or wait(_start(self, thread, 0))
+    if use is Use.DISCARDS:
+        guard._hold_until_close()
+    return guard
 
 
 async def acquire_async(self: Request, *args: object, **kwargs: object) -> Guard:
     """Like `acquire`, for asyncio. Cancellation withdraws the request."""
     if args or kwargs:
         _reject_arguments(self)
-    thread, task = _thread.get_ident(), id(current_task())
-    return self._try_cached(thread, task) or await wait_async(_start(self, thread, task))
+
+    use, thread, task = use_of_result(), _thread.get_ident(), id(current_task())
+    guard = self._try_cached(thread, task) or await wait_async(_start(self, thread, task))
+    if use is Use.DISCARDS:
+        guard._hold_until_close()
+    return guard
 
 
 def enter_request(self: Request) -> Guard:

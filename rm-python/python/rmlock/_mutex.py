@@ -11,7 +11,8 @@ import time
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from . import _process, _reentry
-from ._callers import caller_of_wait_for, result_enters_with
+from ._bytecode import Use
+from ._callers import caller_of_wait_for, use_of_result
 from ._decorate import F, decorate
 from ._errors import InvalidArgument, Timeout, UsageError
 from ._native import Mutex
@@ -34,6 +35,7 @@ def _task_or_none() -> object:
 
 
 def _not_a_context_manager() -> TypeError:
+    """A plain `bool` could not release the lock when the `with` statement fails."""
     return TypeError(
         "acquire() returns a bool, so `with` cannot use its result: write `with lock:`, or "
         "`with client.rw_lock(name).write(timeout=5):` for a timeout"
@@ -100,7 +102,7 @@ class _NamedMutex(Mutex):
 class _ForThreads(_NamedMutex):
     def acquire(self, blocking: bool = True, timeout: Seconds | None = -1) -> bool:
         """Returns `False` if the lock stays busy. Raises `Unavailable` without a server."""
-        if result_enters_with():
+        if use_of_result() is Use.ENTERS:
             raise _not_a_context_manager()
 
         request, count = self._request(blocking, timeout), self._recursion_count()
@@ -149,7 +151,7 @@ class _ForThreads(_NamedMutex):
 class _ForTasks(_NamedMutex):
     async def acquire(self, blocking: bool = True, timeout: Seconds | None = -1) -> bool:
         """Returns `False` if the lock stays busy. Raises `Unavailable` without a server."""
-        if result_enters_with():
+        if use_of_result() is Use.ENTERS:
             raise _not_a_context_manager()
 
         request = self._request(blocking, timeout)
