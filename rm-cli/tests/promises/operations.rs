@@ -56,7 +56,7 @@ fn get(server: &Daemon, object: &str) -> String {
 
 fn request(client: &Client) -> OperationRequest {
     let request = client.operation("test").exclusive("v0");
-    request.journal("n1").wait(TIMEOUT)
+    request.journal("n1").timeout(TIMEOUT)
 }
 
 /// Returns the unfinished operation that prevents a new operation on `v0`, if there is one.
