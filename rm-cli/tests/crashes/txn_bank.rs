@@ -22,7 +22,9 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use rm_net::Client;
-use rm_net::objects::{CommitError, Object, Seen, Transaction, TransactionId, TransactionOutcome};
+use rm_net::objects::{
+    CommitError, Object, ObjectTransaction, Seen, TransactionId, TransactionOutcome,
+};
 use rm_test_support::cli::{rmctl, rmd_at};
 use rm_test_support::net::connect;
 use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
@@ -239,7 +241,7 @@ impl Mover {
     /// # Errors
     ///
     /// Returns the reason if the transaction was not committed.
-    async fn carry_out(&mut self, change: Transaction) -> Result<(), String> {
+    async fn carry_out(&mut self, change: ObjectTransaction) -> Result<(), String> {
         let id = change.id();
         let time_limit = match self.random.u8(..8) {
             0 => Duration::from_micros(self.random.u64(..20_000)),
