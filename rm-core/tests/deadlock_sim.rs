@@ -18,7 +18,7 @@ use std::time::Duration;
 use net::Net;
 use rm_core::id::{Note, Order};
 use rm_core::owner::Precedence;
-use rm_core::runtime::{Acquire, AcquireError, Ask, Handle, Held, Transaction, WaitMode};
+use rm_core::runtime::{Acquire, AcquireError, Ask, Handle, Held, LockTransaction, WaitMode};
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLockType};
 
@@ -36,7 +36,7 @@ type Request = Pin<Box<dyn Future<Output = Result<Guard, AcquireError>>>>;
 /// them.
 struct Task {
     node: usize,
-    transaction: Transaction,
+    transaction: LockTransaction,
     is_named: bool,
     /// The locks, and whether to write each one. The second entry for a lock is a conversion.
     plan: Vec<(usize, bool)>,

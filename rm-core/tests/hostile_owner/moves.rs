@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use rm_core::credit::{Classes, CompatibilityClass, Credit as _};
 use rm_core::error::LostReason;
-use rm_core::event::Event;
 use rm_core::id::{Incarnation, LoanId, PeerId};
 use rm_core::ledger::{Inherited, LoanHolder, Opening};
 use rm_core::message::{Claim, Claimed, Message, Unclaimed};
 use rm_core::owner::Owner;
+use rm_core::owner::event::Event;
 use rm_core::testing::random::Random;
 use rm_rwlock::{RwCredit, RwLockType};
 

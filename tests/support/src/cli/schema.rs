@@ -32,7 +32,9 @@ fn forbid_nested_unknown_fields(schema: &mut Value) {
         match (keyword.as_str(), value) {
             ("items", items) => forbid_unknown_fields(items),
             ("properties", Value::Object(all)) => all.values_mut().for_each(forbid_unknown_fields),
-            ("$defs", Value::Object(all)) => all.values_mut().for_each(forbid_nested_unknown_fields),
+            ("$defs", Value::Object(all)) => {
+                all.values_mut().for_each(forbid_nested_unknown_fields)
+            }
             (_, Value::Array(all)) => all.iter_mut().for_each(forbid_nested_unknown_fields),
             _ => {}
         }
