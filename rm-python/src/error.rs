@@ -160,6 +160,7 @@ impl From<ConnectError> for ConnectFailure {
         let is_temporary = matches!(
             error,
             ConnectError::Unreachable { .. }
+                | ConnectError::StrayServer { .. }
                 | ConnectError::Refused {
                     code: RefuseCode::Stopping,
                     ..

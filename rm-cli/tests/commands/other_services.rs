@@ -6,6 +6,7 @@ use std::time::Duration;
 use rm_test_support::cli::{Daemon, RMD, objects, rmctl};
 use rm_test_support::process::{Lines, Listening, Running, code, finish, program, stderr, stdout};
 use rm_test_support::proxy::Proxy;
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
@@ -134,6 +135,23 @@ fn empty_directory_stops_the_old_command_and_is_logged_with_the_remedy() {
     assert!(log.find("--wait-if-empty").is_some());
     assert_eq!(holder.lines.next(), None);
     assert_eq!(holder.end().code(), Some(113));
+}
+
+#[test]
+fn lock_names_a_stray_server_and_leaves_no_lock_there() {
+    let stray = Daemon::start_with(&FLAGS);
+    let missing = |name| format!("unix:{}/{name}", stray.dir.path().display());
+    let endpoints = [stray.address.clone(), missing("a"), missing("b")].join(",");
+
+    // A busy machine may not reach the server in time.
+    wait_until("the error names the cause", || {
+        let lock = ["--endpoints", &endpoints, "lock", "-n", "x", "--", "true"];
+        let output = finish(rmctl(&lock));
+        assert_eq!(code(&output), Some(75), "{output:?}");
+        let is_named = stderr(&output).contains("fewer than half of the endpoints");
+        is_named.then_some(()).ok_or(output)
+    });
+    assert_eq!(code(&stray.run(&["lock", "x", "--", "true"])), Some(0));
 }
 
 #[test]

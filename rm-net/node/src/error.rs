@@ -245,6 +245,16 @@ pub enum ConnectError {
         /// The address at which the other service answers.
         endpoint: String,
     },
+    /// Fewer than half of the endpoints lead to the standalone server that answers. It may not be
+    /// the lock service that other clients use.
+    #[error(
+        "the standalone server at {endpoint} is ignored, because fewer than half of the endpoints \
+         lead to it: stop that server if it is a stray, or else list only its addresses"
+    )]
+    StrayServer {
+        /// The address at which the server answers.
+        endpoint: String,
+    },
     /// A cluster with a lower epoch has replaced the lock service, and the node cannot follow it.
     #[error(
         "the lock service at {endpoint} was replaced by a cluster with a lower epoch, whose \
@@ -290,7 +300,7 @@ impl ConnectError {
     #[must_use]
     pub const fn is_temporary(&self) -> bool {
         match self {
-            Self::NotResumed { .. } | Self::Unreachable { .. } => true,
+            Self::NotResumed { .. } | Self::StrayServer { .. } | Self::Unreachable { .. } => true,
             Self::Refused { code, .. } => matches!(code, RefuseCode::Limit | RefuseCode::Stopping),
             Self::BadName(_)
             | Self::BadEndpoint(_)

@@ -18,6 +18,7 @@ mod semaphore_limits;
 mod services;
 mod sessions;
 mod shutdown;
+mod strays;
 mod trees;
 mod unavailable;
 mod values;

@@ -175,7 +175,8 @@ impl ClientBuilder {
     ///
     /// All endpoints must belong to the same server or to members of the same cluster. The client
     /// discovers the other members from any one of them. Do not list two standalone servers: they
-    /// do not coordinate, so both would grant the same lock.
+    /// do not coordinate, so both would grant the same lock. A new client accepts a standalone
+    /// server only if at least half of its endpoints lead there.
     ///
     /// A relative socket path is resolved once, by [`connect`](Self::connect). The client
     /// reconnects to the same socket even if the working directory changes.

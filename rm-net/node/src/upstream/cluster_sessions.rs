@@ -44,6 +44,7 @@ mod evictions;
 mod refusals;
 mod services;
 mod startup;
+mod strays;
 mod survey;
 mod withdrawal;
 
@@ -73,6 +74,8 @@ pub(crate) struct ClusterSessions {
     /// The newest view received.
     newest: watch::Sender<Option<Arc<View>>>,
     others: OtherServices,
+    /// The view of the standalone server to which at least half of the endpoints have led.
+    confirmed_standalone: Mutex<Option<Arc<View>>>,
     refusals: UpstreamRefusals,
     startup: Startup,
     /// The borrower's overall connection state.
@@ -111,6 +114,7 @@ impl ClusterSessions {
             endpoints,
             newest: watch::Sender::new(None),
             others: OtherServices::default(),
+            confirmed_standalone: Mutex::default(),
             refusals: UpstreamRefusals::default(),
             startup: Startup::default(),
             phase,

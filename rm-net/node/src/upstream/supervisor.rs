@@ -25,7 +25,7 @@ use rm_core::id::{Boot, Incarnation, PeerId};
 use rm_core::runtime::Host as _;
 use rm_core::session::packet::Welcome;
 use rm_core::session::{DebtorConfig, DebtorSession, Session};
-use rm_core::view::RootId;
+use rm_core::view::{RootId, View};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -46,6 +46,7 @@ mod ending;
 mod events;
 mod liveness;
 mod rotation;
+mod strays;
 
 const LOG_TARGET: &str = "rm_net::supervisor";
 
@@ -93,13 +94,15 @@ struct SessionEnd {
     established: Option<BorrowerSession>,
     /// The server's refusal, if any.
     refusal: Option<ConnectError>,
+    /// The view of a standalone server that may be a stray.
+    unconfirmed: Option<Arc<View>>,
 }
 
 /// The result of trying one endpoint.
 enum Attempt {
     Ended(SessionEnd),
-    /// Another endpoint answered before this one was connected, and is tried next.
-    Overtaken,
+    /// The endpoint to try next has already answered, so no pause is needed.
+    Answered,
     /// The node is stopping or handing over.
     Stopped,
 }
@@ -211,7 +214,7 @@ impl Supervisor {
             let is_first = std::mem::take(&mut is_first);
             let end = match self.attempt(&mut rotation, is_first, &mut backoff).await {
                 Attempt::Ended(end) => end,
-                Attempt::Overtaken => continue,
+                Attempt::Answered => continue,
                 Attempt::Stopped => break,
             };
 
@@ -250,7 +253,7 @@ impl Supervisor {
             dialed = self.dial(&endpoint, Purpose::NewSession) => dialed,
             index = &mut overtaken => {
                 rotation.skip_to(index);
-                return Attempt::Overtaken;
+                return Attempt::Answered;
             }
             () = self.context.stopping.cancelled() => return Attempt::Stopped,
         };
@@ -263,6 +266,7 @@ impl Supervisor {
                 return Attempt::Ended(SessionEnd {
                     established: None,
                     refusal,
+                    unconfirmed: None,
                 });
             }
         };
@@ -280,18 +284,21 @@ impl Supervisor {
         // A hung server still accepts connections. Another endpoint can therefore overtake this one
         // until the session has a lease.
         let handler = ClientHandler::new(self, &peer, &endpoint);
-        let mut session = pin!(self.run_session(&peer, Some(first), handler, backoff));
-        Attempt::Ended(tokio::select! {
-            end = &mut session => end,
-            index = overtaken => {
-                if peer.lease().is_none() {
-                    rotation.skip_to(index);
-                    peer.bye("another server answered first", |_| {});
-                    peer.hang_up();
+        let end = {
+            let mut session = pin!(self.run_session(&peer, Some(first), handler, backoff));
+            tokio::select! {
+                end = &mut session => end,
+                index = overtaken => {
+                    if peer.lease().is_none() {
+                        rotation.skip_to(index);
+                        peer.bye("another server answered first", |_| {});
+                        peer.hang_up();
+                    }
+                    session.await
                 }
-                session.await
             }
-        })
+        };
+        self.check_standalone(&endpoint, end, rotation).await
     }
 
     /// Returns the member that this supervisor connects to, if any.
@@ -557,6 +564,7 @@ impl Supervisor {
         SessionEnd {
             established: peer.lease().is_some().then(|| peer.borrower.clone()),
             refusal: handler.refused,
+            unconfirmed: handler.unconfirmed,
         }
     }
 

@@ -152,6 +152,9 @@ impl ClientBuilder {
             return Ok(client);
         }
 
+        // The end of the sessions erases their refusals.
+        let stray_server = sessions.cluster.stray_server();
+
         // The process may exit right after the error, and its prefetches would block others.
         if has_prefetches && matches!(outcome, ClientPhase::Connecting { .. }) {
             sessions.context.stopping.cancel();
@@ -171,7 +174,8 @@ impl ClientBuilder {
             } => Err(error),
             ClientPhase::Connecting { last, .. } => {
                 let endpoints = sessions.cluster.endpoints().join(",");
-                Err(ConnectError::Unreachable { endpoints, last })
+                let unreachable = ConnectError::Unreachable { endpoints, last };
+                Err(stray_server.unwrap_or(unreachable))
             }
             ClientPhase::Closed => client.domain.delay_at_exit(Err(ConnectError::Closed)).await,
         }

@@ -47,7 +47,8 @@ impl ClusterSessions {
         let Some(suppressed) = self.refusals.log.note(self.context.now()) else {
             return;
         };
-        if error.may_pass() {
+        // A stray server is accepted if more endpoints come to lead there, but it needs attention.
+        if error.may_pass() && !matches!(error, ConnectError::StrayServer { .. }) {
             tracing::info!(
                 target: LOG_TARGET,
                 %error,
@@ -96,6 +97,13 @@ impl ClusterSessions {
     pub(crate) fn refusal(&self) -> Option<ConnectError> {
         let all = self.refusals.current.lock().unpoisoned();
         all.values().min_by_key(|error| error.may_pass()).cloned()
+    }
+
+    /// Returns the refusal of a stray server, which explains why no other server was used instead.
+    pub(crate) fn stray_server(&self) -> Option<ConnectError> {
+        let all = self.refusals.current.lock().unpoisoned();
+        let is_stray = |error: &&ConnectError| matches!(error, ConnectError::StrayServer { .. });
+        all.values().find(is_stray).cloned()
     }
 
     fn change_refusals<R>(&self, change: impl FnOnce(&mut RefusalMap) -> R) -> R {

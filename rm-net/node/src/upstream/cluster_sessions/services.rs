@@ -30,7 +30,7 @@ use crate::upstream::view_query::{ask_each, ask_for_view};
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// How long a survey in the background waits for answers.
-const THOROUGH_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const THOROUGH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Number of connections per address in a survey that has cause to suspect a second service. A
 /// proxy may choose a different server for each connection.

@@ -86,7 +86,11 @@ impl ClusterSessions {
 
 impl Survey {
     /// Adds answers until `is_enough` returns `true`, all queries have ended, or `timeout` expires.
-    pub(super) async fn receive_until(&mut self, timeout: Duration, is_enough: fn(&Self) -> bool) {
+    pub(super) async fn receive_until(
+        &mut self,
+        timeout: Duration,
+        is_enough: impl Fn(&Self) -> bool,
+    ) {
         let receive = async {
             while !is_enough(self)
                 && let Some(answer) = self.arrivals.recv().await
@@ -105,6 +109,12 @@ impl Survey {
     /// Returns `true` if `view` belongs to the oldest service that has answered.
     pub(super) fn is_oldest(&self, view: &View) -> bool {
         (self.answers.first()).is_some_and(|oldest| !view.is_of_other_service(&oldest.view))
+    }
+
+    /// Returns the endpoint of each answer from the service of `view`.
+    pub(super) fn endpoints_of<'a>(&'a self, view: &'a View) -> impl Iterator<Item = &'a str> {
+        let answers = (self.answers.iter()).filter(|it| !it.view.is_of_other_service(view));
+        answers.map(|answer| answer.endpoint.as_str())
     }
 
     /// Returns the newest view of each service at each endpoint.
