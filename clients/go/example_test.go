@@ -105,7 +105,7 @@ func TestMain(m *testing.M) {
 	defer os.RemoveAll(folder)
 
 	server, api := "unix:"+folder+"/server", "unix:"+folder+"/api"
-	defer startRmd("--listen", server, "--data-dir", folder+"/data")()
+	defer startRmd("--listen", server, "--data-dir", folder+"/data", "--wait-if-empty=false")()
 	defer startRmd("--agent", "--creditor", server, "--listen", "unix:"+folder+"/agent", "--lock-api", api)()
 
 	os.Setenv("RM_LOCK_API", api)

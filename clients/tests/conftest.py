@@ -67,7 +67,8 @@ class Deployment:
         self.stack, self.processes = stack, {}
         folder = stack.enter_context(tempfile.TemporaryDirectory())
         self.server = f"127.0.0.1:{free_port()}"
-        self.flags = {"server": ["--listen", self.server, "--data-dir", folder, "--lease", lease]}
+        server = ["--listen", self.server, "--data-dir", folder, "--wait-if-empty=false"]
+        self.flags = {"server": [*server, "--lease", lease]}
         self.sockets = [f"unix:{folder}/{index}" for index in range(2)]
         self.apis = [f"http://127.0.0.1:{free_port()}", f"unix:{folder}/api"]
         for index, api in enumerate(self.apis):

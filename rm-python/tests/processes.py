@@ -34,6 +34,7 @@ def rmd(*flags, listen="127.0.0.1:0"):
     with tempfile.TemporaryDirectory() as folder:
         if "--creditor" not in flags and "--data-dir" not in flags:
             flags += ("--data-dir", folder)
+        flags += ("--wait-if-empty=false",)
         with running("rmd", "--json", "--log", "error", "--listen", listen, *flags) as server:
             server.address = json.loads(server.stdout.readline())["address"]
             yield server

@@ -43,6 +43,7 @@ async fn restart(cluster: &mut Cluster) {
     let builder = Node::builder()
         .name("server")
         .listen(&*cluster.endpoint)
+        .wait_if_empty(false)
         .data_dir(cluster.dir.path())
         .lease(LEASE);
     cluster.server = builder.start().await.expect("the server restarts");

@@ -484,10 +484,6 @@ fn data_dir(
     given: Option<PathBuf>,
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> Result<PathBuf, Failure> {
-    let absolute = |name: &str| {
-        let path = variable(name).map(PathBuf::from);
-        path.filter(|path| path.is_absolute())
-    };
     if let Some(given) = given {
         return Ok(given);
     }
@@ -498,8 +494,7 @@ fn data_dir(
     {
         return Ok(first);
     }
-    let state = absolute("XDG_STATE_HOME")
-        .or_else(|| absolute("HOME").map(|server| server.join(".local/state")));
+    let state = rm_node::internal::state_home(variable);
     state.map(|state| state.join("rmd")).ok_or_else(|| {
         let error = "no data directory: none of --data-dir, STATE_DIRECTORY, XDG_STATE_HOME and HOME is \
          set, and the server must store its epoch to restart safely";

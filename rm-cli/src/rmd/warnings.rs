@@ -104,7 +104,9 @@ impl SettingWarnings<'_> {
             let why = "with a creditor: a relay stores nothing";
             self.unused(&["data-dir", "min-epoch"], why);
             // The systemd unit and the image set this variable for every role.
-            if !self.settings.is_from_environment("wait-if-empty") {
+            if args.wait_if_empty == Some(true)
+                && !self.settings.is_from_environment("wait-if-empty")
+            {
                 self.unused(&["wait-if-empty"], why);
             }
         }

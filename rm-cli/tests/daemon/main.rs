@@ -9,6 +9,7 @@ mod http_metrics;
 #[cfg(feature = "http")]
 mod lock_api;
 mod lock_types;
+mod lost_directory;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod memory_stress;
 mod passwords;

@@ -24,6 +24,7 @@ impl Server {
         let mut command = program(&RMD);
         command.env_remove("RUST_LOG").current_dir(dir.path());
         command.args(["--listen", &address, "--data-dir", "data"]);
+        command.arg("--wait-if-empty=false");
         command.env("RM_LEASE", LONG_LEASE);
         command.args(["--name", "n1"]).args(flags);
         let process = Running::start(command);

@@ -11,6 +11,7 @@ const PRELUDE: &str = r#"
     mount -t tmpfs -o mode=755 none /run
     mount -t tmpfs -o mode=1777 none /tmp
     unset XDG_RUNTIME_DIR RUNTIME_DIRECTORY RM_ENDPOINTS
+    export RM_WAIT_IF_EMPTY=false
     user() { setpriv --reuid=1 --regid=1 --clear-groups "$@"; }
     start() { read -r started < <("$@" --json --log off); }
     refuses() { output=$("$@" 2>&1) && return 1; [[ $output == *'must belong to this user'* ]]; }

@@ -25,7 +25,7 @@ fn stopping_the_unit_of_a_leader_lets_its_cleanup_finish() {
          echo '{SCHEDULER}' >scheduler
          install scheduler target/release/rmctl target/release/rmd /usr/local/bin
          mkfifo /run/leading; touch /run/cleanups
-         systemd-run --service-type=notify rmd --data-dir /var/lib/locks
+         systemd-run --service-type=notify rmd --data-dir /var/lib/locks --wait-if-empty=false
          systemctl enable scheduler"
     ));
 

@@ -288,7 +288,9 @@ async fn a_guard_is_lost_when_a_restarted_server_rejects_its_claim() {
     let address = format!("unix:{}", directory.path().join("socket").display());
     let server = || {
         let builder = rm_net::Node::builder().listen(&*address).lease(LONG_LEASE);
-        builder.data_dir(directory.path().join("data"))
+        builder
+            .wait_if_empty(false)
+            .data_dir(directory.path().join("data"))
     };
     let first = granted(server().start()).await;
     let guard = write(&connect(&address, "a").await, "x").await;

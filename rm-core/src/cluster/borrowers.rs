@@ -77,6 +77,12 @@ impl Borrowers {
         Some(former.iter().chain(self.present.keys()).copied().collect())
     }
 
+    /// Returns `true` if the list is complete and has no borrower.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.present.is_empty() && self.former.as_ref().is_some_and(BTreeSet::is_empty)
+    }
+
     fn is_former(&self, incarnation: Incarnation) -> bool {
         let former = self.former.as_ref();
         former.is_some_and(|former| former.contains(&incarnation))

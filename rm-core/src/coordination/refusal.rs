@@ -51,8 +51,9 @@ pub enum Refusal {
     StaleConfirmation,
     /// The node founds the cluster only after the leases of a lost cluster would have expired.
     #[error(
-        "the coordinator has no record of this cluster: because of --wait-if-empty, this server \
-         waits for up to {wait:.0?} in case clients still hold locks, and then creates the cluster"
+        "the coordinator has no record of this cluster: this server waits for up to {wait:.0?} in \
+         case clients still hold locks, and then creates the cluster; for a throwaway cluster, \
+         pass --wait-if-empty=false"
     )]
     Founding {
         /// The longest possible wait.

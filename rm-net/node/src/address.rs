@@ -80,6 +80,12 @@ impl HostPort {
     pub fn as_str(&self) -> &str {
         &self.text
     }
+
+    /// Returns `true` if the port is 0, which lets the system choose a port to listen on.
+    pub(crate) fn has_port_zero(&self) -> bool {
+        let port = self.text.rsplit_once(':').map(|(_, port)| port.parse());
+        port == Some(Ok(0_u16))
+    }
 }
 
 /// An error returned when parsing an [`Address`].

@@ -20,8 +20,11 @@
 //! A server that stops cleanly also saves its [`ledgers`], which hold each resource's counters,
 //! lock value and loans.
 //!
+//! The [`address_records`] are kept outside the directory, so that they outlast its loss.
+//!
 //! A cluster member keeps other files in its directory ([`membership`]).
 
+mod address_records;
 mod borrower_names;
 mod borrowers;
 mod counters;
@@ -36,6 +39,7 @@ pub(crate) mod state_file;
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
@@ -46,6 +50,9 @@ use rm_core::view::{Ancestors, Origin};
 use rm_process::FixedPath;
 use serde::{Deserialize, Serialize};
 
+pub use self::address_records::state_home;
+pub(crate) use self::address_records::{AddressRecords, REFRESH_INTERVAL, RecordPlan};
+use self::address_records::{ServerRecord, TakenRecords};
 use self::borrowers::BorrowerList;
 use self::counters::CounterList;
 pub(crate) use self::counters::{COUNTER_TYPE, NameChange};
@@ -93,6 +100,8 @@ pub(crate) struct Store {
     /// The ledgers (per-resource state) that the previous process saved. They are kept here until
     /// the server starts to use them.
     ledgers: Option<SavedLedgers>,
+    records: Arc<AddressRecords>,
+    if_empty: IfEmpty,
 }
 
 impl Drop for Store {
@@ -132,6 +141,7 @@ impl Store {
         lease: Duration,
         if_empty: IfEmpty,
         min_epoch: u32,
+        records: &RecordPlan,
     ) -> Result<(Self, Option<Duration>), StartError> {
         let given = path.given().to_owned();
         let unusable = |source| StartError::DataDir {
@@ -142,7 +152,9 @@ impl Store {
         // Lock before reading, or two servers could enter the same epoch.
         let dir = LockedDir::take(path)?;
         let cluster = membership::remembered(&dir, lease)?;
-        let former = Inheritance::read(&dir, cluster, lease, if_empty)?;
+        let (taken, if_empty) = take_records(&dir, records, if_empty);
+        let mut former = Inheritance::read(&dir, cluster, lease, if_empty)?;
+        former.add_predecessors(&taken.predecessors);
 
         let epoch = former
             .epoch
@@ -182,6 +194,8 @@ impl Store {
             counters,
             former_borrowers: former.borrowers,
             ledgers: None,
+            records: Arc::new(taken.records),
+            if_empty,
             dir,
         };
 
@@ -201,6 +215,7 @@ impl Store {
             ..saved
         });
         store.list_saved_counters().map_err(unusable)?;
+        store.update_records();
         Ok((store, former.trusted))
     }
 
@@ -295,7 +310,9 @@ impl Store {
             lent: false,
             lease_ms: millis(self.lease),
             ..self.state.clone()
-        })
+        })?;
+        self.update_records();
+        Ok(())
     }
 
     /// Advances to an epoch above both the current one and `seen`. Syncs the new epoch to disk
@@ -304,12 +321,41 @@ impl Store {
         let next = self.state.epoch.max(seen).checked_add(1);
         let epoch =
             next.ok_or_else(|| io::Error::other("the epoch has reached the maximum value"))?;
+        self.dir.check_owner()?;
+        self.write_records(epoch)?;
         self.replace(StateFile {
             epoch,
             ..self.state.clone()
         })?;
         self.borrowers.on_epoch(epoch);
         Ok(epoch)
+    }
+
+    /// Returns the address records, if there are any. They are unlocked when the store is dropped.
+    pub(crate) fn records(&self) -> Option<Weak<AddressRecords>> {
+        (!self.records.is_empty()).then(|| Arc::downgrade(&self.records))
+    }
+
+    /// Writes `epoch` and the state of the loans to the address records. Fails only if the next
+    /// server would rely on these records instead of waiting.
+    fn write_records(&self, epoch: u32) -> io::Result<()> {
+        // `lent` stays set for a while after the last client has left.
+        let has_loans = self.state.lent && !self.borrowers.is_empty();
+        let written = self.records.set(ServerRecord {
+            service: self.origin().map_or(0, |origin| origin.run),
+            epoch,
+            lease: has_loans.then(|| Duration::from_millis(self.state.lease_ms)),
+        });
+        match self.if_empty {
+            IfEmpty::Local => written,
+            IfEmpty::Grant | IfEmpty::Wait => Ok(()),
+        }
+    }
+
+    /// Updates the address records if no loan depends on the write. A failure is logged, and the
+    /// next borrower repeats the write.
+    fn update_records(&self) {
+        let _ = self.write_records(self.state.epoch);
     }
 
     /// Writes `state` and puts it into effect. After an error, the old state remains in effect.
@@ -340,6 +386,24 @@ impl Store {
     fn borrowers(&mut self) -> io::Result<&mut BorrowerList> {
         self.dir.check_owner().map(|()| &mut self.borrowers)
     }
+}
+
+/// Takes over the address records. A server that cannot rely on them must wait if `dir` is empty.
+fn take_records(dir: &LockedDir, plan: &RecordPlan, if_empty: IfEmpty) -> (TakenRecords, IfEmpty) {
+    if if_empty == IfEmpty::Grant {
+        return (TakenRecords::default(), if_empty);
+    }
+
+    let taken = plan.take(dir.path());
+    let Some(error) = &taken.problem else {
+        return (taken, if_empty);
+    };
+    if if_empty == IfEmpty::Local && !dir.file(STATE).exists() {
+        tracing::warn!(target: LOG_TARGET, %error, "cannot use the record of an address, so an earlier server cannot be ruled out: set XDG_STATE_HOME to a writable directory outside the data directory");
+    } else {
+        tracing::debug!(target: LOG_TARGET, %error, "cannot use the record of an address");
+    }
+    (taken, IfEmpty::Wait)
 }
 
 /// Checks the files in `dir` that a server cannot start without, and changes nothing.

@@ -29,6 +29,7 @@ async fn client_starts_before_its_server() {
 
     let server = Node::builder()
         .listen(&address)
+        .wait_if_empty(false)
         .data_dir(dir.path().join("data"));
     let _server = server.start().await.expect("started");
     assert!(within("the grant", lock.write()).await.is_ok());

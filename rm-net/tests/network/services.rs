@@ -23,6 +23,7 @@ async fn connected_completes_when_a_server_starts() {
 
     let server = Node::builder()
         .listen(&address)
+        .wait_if_empty(false)
         .data_dir(dir.path().join("data"));
     let _server = server.start().await.expect("started");
     assert_eq!(within("the connection", client.connected()).await, Ok(()));

@@ -424,7 +424,11 @@ mod timed {
         })
         .await;
         let next = Node::builder().listen(&*cluster.endpoint).lease(LONG);
-        let next = next.data_dir(cluster.dir.path()).start().await;
+        let next = next
+            .wait_if_empty(false)
+            .data_dir(cluster.dir.path())
+            .start()
+            .await;
         let next = next.expect("started");
         let back = async {
             while !client.is_connected() {

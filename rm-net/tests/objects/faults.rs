@@ -21,7 +21,10 @@ async fn server_on_a_copy_of_another_servers_directory_joins_no_transaction() {
         assert!(copied.is_ok() || file.ends_with("-wal"), "{copied:?}");
     }
     let copy = Node::builder().name("n2").listen(address(&dir, "n2"));
-    let copy = copy.data_dir(dir.join("n2")).renamed_from("n1");
+    let copy = copy
+        .wait_if_empty(false)
+        .data_dir(dir.join("n2"))
+        .renamed_from("n1");
     let _copy = copy.start().await.expect("started");
     let client = servers.client().await;
     let [ann, ben] = ["n1:ann", "n2:ben"].map(|name| client.object(name).expect("a name"));
@@ -116,6 +119,7 @@ async fn renamed_server_no_longer_serves_its_former_name() {
     let dir = servers.dir.path().to_owned();
     let renamed = Node::builder().name("n9").listen(address(&dir, "n2"));
     let renamed = renamed
+        .wait_if_empty(false)
         .data_dir(dir.join("n2"))
         .renamed_from("n2")
         .object_server("n1", address(&dir, "n1"));
@@ -164,7 +168,10 @@ async fn wrong_server_at_a_peer_address_is_named_in_the_error() {
     let at = |name: &str| address(dir.path(), name);
     let builder = |name: &str| {
         let builder = Node::builder().name(name).listen(at(name));
-        builder.data_dir(dir.path().join(name)).objects()
+        builder
+            .wait_if_empty(false)
+            .data_dir(dir.path().join(name))
+            .objects()
     };
     let exchanged = builder("n1").object_server("n2", at("n3"));
     let exchanged = exchanged.object_server("n3", at("n2"));

@@ -222,6 +222,7 @@ async fn server_without_objects_suggests_the_flag() {
     let endpoint = address(dir.path(), "s");
     let node = Node::builder()
         .listen(&*endpoint)
+        .wait_if_empty(false)
         .data_dir(dir.path().join("d"));
     let _node = node.start().await.expect("started");
     let client = connect(&endpoint, "client").await;
@@ -394,7 +395,7 @@ async fn custom_participant_applies_changes_and_can_abort_the_transaction() {
     shelf.failures.store(2, Ordering::SeqCst);
     let builder = |name: &str, other: &str| {
         let builder = Node::builder().name(name).listen(address(dir.path(), name));
-        let builder = builder.data_dir(dir.path().join(name));
+        let builder = builder.wait_if_empty(false).data_dir(dir.path().join(name));
         builder.object_server(other, address(dir.path(), other))
     };
     let n1 = builder("n1", "n2").start().await.expect("started");
@@ -434,7 +435,7 @@ async fn participant_applies_committed_change_despite_server_disk_failure() {
     let shelf = FlakyStorage::default();
     shelf.failures.store(1, Ordering::SeqCst);
     let builder = Node::builder().name("n1").listen(address(dir.path(), "n1"));
-    let builder = builder.data_dir(dir.path().join("n1"));
+    let builder = builder.wait_if_empty(false).data_dir(dir.path().join("n1"));
     let builder = builder.participant("shelf/", shelf.clone());
     let node = builder.start().await.expect("started");
     let client = connect(&address(dir.path(), "n1"), "client").await;

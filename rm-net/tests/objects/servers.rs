@@ -35,7 +35,11 @@ impl ObjectServers {
         let dir = self.dir.path();
         let others = ["n1", "n2"].into_iter().filter(|other| *other != name);
         let builder = Node::builder().name(name).listen(address(dir, name));
-        let builder = builder.data_dir(dir.join(name)).lease(LONG_LEASE).objects();
+        let builder = builder
+            .wait_if_empty(false)
+            .data_dir(dir.join(name))
+            .lease(LONG_LEASE)
+            .objects();
         let builder = others.fold(builder, |builder, other| {
             builder.object_server(other, address(dir, other))
         });

@@ -143,7 +143,10 @@ impl TestServer {
 /// Returns a builder for a server whose socket and data are in `dir`.
 pub(crate) fn builder(dir: &Path) -> NodeBuilder {
     let builder = Node::builder().name("n1").listen(endpoint(dir));
-    builder.data_dir(dir.join("data")).lease(LONG_LEASE)
+    builder
+        .wait_if_empty(false)
+        .data_dir(dir.join("data"))
+        .lease(LONG_LEASE)
 }
 
 fn endpoint(dir: &Path) -> String {

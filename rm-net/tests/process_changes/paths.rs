@@ -78,6 +78,7 @@ fn a_client_reconnects_to_the_same_relative_socket_after_chdir() {
             let dir = std::env::current_dir().expect("the working directory");
             let builder = Node::builder()
                 .listen("unix:socket")
+                .wait_if_empty(false)
                 .data_dir(dir.join("data"));
             let server = wait(builder.start()).expect("the server starts");
             let client = wait(Client::connect("unix:socket")).expect("the client connects");
@@ -96,7 +97,10 @@ fn a_client_reconnects_to_the_same_relative_socket_after_chdir() {
             let short = tempfile::tempdir().expect("a directory");
             std::os::unix::fs::symlink(&dir, short.path().join("link")).expect("a link");
             let address = format!("unix:{}/link/socket", short.path().display());
-            let builder = Node::builder().listen(address).data_dir(dir.join("data"));
+            let builder = Node::builder()
+                .listen(address)
+                .wait_if_empty(false)
+                .data_dir(dir.join("data"));
             let _server = wait(builder.start()).expect("the server starts again");
             wait_at_most(TIMEOUT, "the client has reconnected", || {
                 client.is_connected()
@@ -122,7 +126,13 @@ fn a_server_removes_its_relative_socket_after_chdir() {
     isolated(|| {
         let first = enter_new_dir();
         let builder = Node::builder().listen("unix:socket");
-        let server = wait(builder.data_dir(first.path().join("data")).start()).expect("started");
+        let server = wait(
+            builder
+                .wait_if_empty(false)
+                .data_dir(first.path().join("data"))
+                .start(),
+        )
+        .expect("started");
         let _second = enter_new_dir();
         wait(server.stop());
         wait_at_most(TIMEOUT, "the socket is removed", || {

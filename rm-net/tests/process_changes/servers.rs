@@ -35,6 +35,7 @@ fn a_stopped_server_frees_its_addresses_while_a_child_keeps_its_sockets_open() {
         let successor = || {
             Node::builder()
                 .listen(server.endpoint())
+                .wait_if_empty(false)
                 .data_dir(data.path())
         };
         wait_at_most(TIMEOUT, "the socket is free", || {

@@ -393,6 +393,7 @@ async fn non_loopback_listener_requires_client_authentication() {
     let builder = || {
         rm_net::Node::builder()
             .listen("0.0.0.0:0")
+            .wait_if_empty(false)
             .data_dir(dir.path())
     };
     for refused in [builder(), builder().tls(anonymous)] {

@@ -263,6 +263,8 @@ impl Cluster {
         let mut command = self.network.command(participant, &program)?;
         command.args(arguments);
         if participant != Participant::Etcd {
+            // Unlike the flag, this works with every release.
+            command.env("RM_WAIT_IF_EMPTY", "false");
             self.hosts.attach(participant, &mut command)?;
         }
         if participant.has_disk() {

@@ -28,6 +28,7 @@ async fn journal_works() -> Result<(), Box<dyn std::error::Error>> {
     let dir = tempfile::tempdir()?;
     let address = format!("unix:{}/socket", dir.path().display());
     let server = rm_net::Node::builder().register(Journal).listen(&address);
+    let server = server.wait_if_empty(false); // only for a throwaway server
     let _server = server.data_dir(dir.path().join("data")).start().await?;
     let client = rm_net::Client::from_env().endpoint(address);
     let client = client.register(Journal).await?;

@@ -97,6 +97,7 @@ impl Product {
             Self::Rmd => {
                 let mut all = words(&["--log", "off", "--name", &name(port), "--listen"]);
                 all.extend([address(port).into(), "--data-dir".into(), path("data")]);
+                all.push("--wait-if-empty=false".into());
                 all
             }
             Self::Etcd => etcd(dir, port),

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use rm_test_support::cli::{objects, rmctl, rmd_at};
+use rm_test_support::cli::{THROWAWAY, objects, rmctl, rmd_at};
 use rm_test_support::process::{Running, code, finish, stderr, stdout};
 use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
@@ -118,6 +118,7 @@ fn a_server_without_a_name_follows_its_host_name() {
         command
             .arg(rmd.get_program())
             .args(rmd.get_args())
+            .envs([THROWAWAY])
             .arg("--objects");
         let server = Running::start(command);
         let ready = server.lines.next();
@@ -331,7 +332,10 @@ fn a_new_directory_and_all_of_its_files_are_private() {
     let rmd = servers.command(0);
     let mut command = Command::new("sh");
     command.args(["-c", "umask 0; exec \"$@\"", "sh"]);
-    command.arg(rmd.get_program()).args(rmd.get_args());
+    command
+        .arg(rmd.get_program())
+        .args(rmd.get_args())
+        .envs([THROWAWAY]);
     servers.start_by(0, command);
     assert_eq!(code(&servers.run(&["lock", "a", "--", "true"])), Some(0));
     servers.all[0] = None;

@@ -14,7 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rm_net::objects::TransactionOutcome;
-use rm_test_support::cli::{objects, rmctl, rmd_at};
+use rm_test_support::cli::{THROWAWAY, objects, rmctl, rmd_at};
 use rm_test_support::net::connect;
 use rm_test_support::process::{Running, TIMEOUT, code, finish, pid, stderr, stdout};
 use rm_test_support::wait::wait_until;
@@ -161,7 +161,8 @@ impl Disk {
         command
             .arg(&data)
             .arg(rmd.get_program())
-            .args(rmd.get_args());
+            .args(rmd.get_args())
+            .envs([THROWAWAY]);
         let may_mount = Command::new("unshare")
             .args([
                 "--map-root-user",
@@ -175,7 +176,10 @@ impl Disk {
             // With SIGXFSZ ignored, a write beyond the limit returns an error instead.
             let mut command = Command::new("sh");
             command.args(["-c", "trap '' XFSZ; exec \"$@\"", "sh"]);
-            command.arg(rmd.get_program()).args(rmd.get_args());
+            command
+                .arg(rmd.get_program())
+                .args(rmd.get_args())
+                .envs([THROWAWAY]);
             servers.start_by(node, command);
             return Self::Limited;
         }

@@ -94,8 +94,9 @@ mod objects {
         fields["lock"] = lock;
         fs::write(state, fields.to_string()).expect("written");
 
-        if data.join("counters-1").exists() {
-            replace_header(&data.join("counters-1"), |path| {
+        let lists = ["counters-0", "counters-1"].map(|name| data.join(name));
+        for list in lists.iter().filter(|list| list.exists()) {
+            replace_header(list, |path| {
                 let inode = fs::metadata(path).expect("the file exists").ino();
                 let created = creation_time(path).unwrap_or_default();
                 format!("{inode} {}", created.as_nanos())

@@ -132,7 +132,7 @@ fn servers_and_agents_reload_rules_if_sighup_was_ignored_or_blocked_at_the_start
     let creditor = Daemon::start();
     for signals in ["--ignore-signal=HUP", "--block-signal=HUP,TERM"] {
         for role in [
-            &["--data-dir", "data"][..],
+            &["--data-dir", "data", "--wait-if-empty=false"][..],
             &["--agent", "--creditor", &creditor.address],
         ] {
             let (dir, path) = file(ALLOW_ALL);

@@ -120,6 +120,11 @@ impl BorrowerList {
         list
     }
 
+    /// Returns `true` if no client may hold a loan.
+    pub(super) fn is_empty(&self) -> bool {
+        self.borrowers.is_empty()
+    }
+
     /// Records that the server has entered `epoch`.
     pub(super) fn on_epoch(&mut self, epoch: u32) {
         self.epoch = epoch;

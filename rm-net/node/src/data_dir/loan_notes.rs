@@ -47,7 +47,9 @@ impl LoanNotes {
                 let borrowers = store.borrowers()?;
                 borrowers.add(incarnation)?;
                 borrowers.add_name(name);
-                Ok(())
+
+                let recorded = store.write_records(store.epoch());
+                recorded.inspect_err(|_| self.remove_borrower(incarnation))
             }
             Self::Needless => Ok(()),
             Self::Closed => stopped(),
@@ -56,25 +58,19 @@ impl LoanNotes {
 
     /// Records that a session with `incarnation` has ended and that its loans have been returned.
     pub(crate) fn remove_borrower(&mut self, incarnation: Incarnation) {
-        if let Some(borrowers) = self.borrowers() {
-            borrowers.remove(incarnation);
-        }
+        self.shorten_list(|borrowers| borrowers.remove(incarnation));
     }
 
     /// Records that the client `incarnation` has reported all of the loans that it still holds from
     /// the previous server process.
     pub(crate) fn on_claims_said(&mut self, incarnation: Incarnation) {
-        if let Some(borrowers) = self.borrowers() {
-            borrowers.on_claims_said(incarnation);
-        }
+        self.shorten_list(|borrowers| borrowers.on_claims_said(incarnation));
     }
 
     /// Records that the grace period has ended, so no client holds a loan from the previous
     /// process.
     pub(crate) fn on_grace_over(&mut self) {
-        if let Some(borrowers) = self.borrowers() {
-            borrowers.on_grace_over();
-        }
+        self.shorten_list(BorrowerList::on_grace_over);
     }
 
     /// Returns the stored names of the borrowers.
@@ -85,10 +81,13 @@ impl LoanNotes {
         }
     }
 
-    fn borrowers(&mut self) -> Option<&mut BorrowerList> {
-        match self {
-            Self::Disk(store) => store.borrowers().ok(),
-            Self::Needless | Self::Closed => None,
+    /// Applies a change that can only remove borrowers, so that skipping it is safe.
+    fn shorten_list(&mut self, change: impl FnOnce(&mut BorrowerList)) {
+        if let Self::Disk(store) = self
+            && let Ok(borrowers) = store.borrowers()
+        {
+            change(borrowers);
+            store.update_records();
         }
     }
 

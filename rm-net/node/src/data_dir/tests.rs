@@ -7,9 +7,13 @@ use super::*;
 use crate::sys::durable::staged;
 
 const LEASE: Duration = Duration::from_secs(15);
+const NO_RECORDS: RecordPlan = RecordPlan {
+    state_home: None,
+    addresses: Vec::new(),
+};
 
 fn open(dir: &Path, lease: Duration) -> (Store, Option<Duration>) {
-    Store::open(FixedPath::new(dir), lease, IfEmpty::Grant, 0).expect("usable")
+    Store::open(FixedPath::new(dir), lease, IfEmpty::Grant, 0, &NO_RECORDS).expect("usable")
 }
 
 #[test]
@@ -51,7 +55,13 @@ fn a_shorter_lease_does_not_shorten_the_wait_for_loans_under_the_longer_one() {
 fn a_second_server_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let _first = open(dir.path(), LEASE);
-    let second = Store::open(FixedPath::new(dir.path()), LEASE, IfEmpty::Grant, 0);
+    let second = Store::open(
+        FixedPath::new(dir.path()),
+        LEASE,
+        IfEmpty::Grant,
+        0,
+        &NO_RECORDS,
+    );
     assert!(matches!(second, Err(StartError::DataDirInUse { .. })));
 }
 
@@ -108,7 +118,13 @@ fn out_of_range_state_is_reported_as_damaged() {
         let text =
             format!("{{\"format\":1,\"epoch\":{epoch},\"lease_ms\":{lease_ms},\"lent\":true}}");
         fs::write(dir.path().join(STATE), text).expect("written");
-        let refused = Store::open(FixedPath::new(dir.path()), LEASE, IfEmpty::Grant, 0);
+        let refused = Store::open(
+            FixedPath::new(dir.path()),
+            LEASE,
+            IfEmpty::Grant,
+            0,
+            &NO_RECORDS,
+        );
         assert!(
             matches!(refused, Err(StartError::DataDamaged { .. })),
             "epoch {epoch}, lease {lease_ms} ms"
@@ -120,7 +136,13 @@ fn out_of_range_state_is_reported_as_damaged() {
 fn a_damaged_state_is_refused_and_left_alone() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join(STATE), b"{\"format\": 1, \"ep").expect("written");
-    let refused = Store::open(FixedPath::new(dir.path()), LEASE, IfEmpty::Grant, 0);
+    let refused = Store::open(
+        FixedPath::new(dir.path()),
+        LEASE,
+        IfEmpty::Grant,
+        0,
+        &NO_RECORDS,
+    );
     assert!(matches!(refused, Err(StartError::DataDamaged { .. })));
     assert_eq!(
         fs::read(dir.path().join(STATE)).expect("there"),
@@ -291,7 +313,7 @@ fn only_the_original_directory_proves_a_death_and_only_in_the_same_cluster() {
 }
 
 fn open_waiting(dir: &Path) -> (Store, Option<Duration>) {
-    Store::open(FixedPath::new(dir), LEASE, IfEmpty::Wait, 0).expect("usable")
+    Store::open(FixedPath::new(dir), LEASE, IfEmpty::Wait, 0, &NO_RECORDS).expect("usable")
 }
 
 /// Rewrites `state.json` as an older version does, which drops the fields that it does not know.
@@ -319,13 +341,22 @@ fn every_start_repeats_the_wait_until_one_has_finished_it() {
     let dir = tempfile::tempdir().expect("a directory");
     drop(open_waiting(dir.path()));
     drop(open_waiting(dir.path()));
-    let (mut store, trusted) = open(dir.path(), LEASE);
+    let (mut store, trusted) = open_waiting(dir.path());
     assert!(matches!(store.past(), DirectoryPast::WaitInterrupted(_)));
     assert_eq!((trusted, store.former_borrowers()), (Some(LEASE), None));
 
     store.end_wait().expect("written");
     drop(store);
     assert_eq!(open_waiting(dir.path()).0.past(), DirectoryPast::Recorded);
+}
+
+#[test]
+fn opting_out_ends_an_interrupted_wait() {
+    let dir = tempfile::tempdir().expect("a directory");
+    drop(open_waiting(dir.path()));
+    let (store, trusted) = open(dir.path(), LEASE);
+    assert_eq!((store.past().until_next_minute(), trusted), (None, None));
+    assert_eq!(store.origin().expect("set").former_lease, Duration::ZERO);
 }
 
 #[test]

@@ -139,7 +139,7 @@ impl EtcdCoordinator {
         }
         match if_empty {
             IfEmpty::Wait => machine = machine.wait_if_empty(),
-            IfEmpty::Grant => {}
+            IfEmpty::Grant | IfEmpty::Local => {}
         }
 
         let (state, states) = watch::channel(State {

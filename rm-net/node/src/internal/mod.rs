@@ -42,7 +42,7 @@ pub use crate::server::queries::via::relays;
 
 // System helpers that `rmd` and `rmctl` share with the library so that they behave the same way.
 pub use crate::address::{is_loopback, mask_password};
-pub use crate::data_dir::check_contents as check_data_dir;
+pub use crate::data_dir::{check_contents as check_data_dir, state_home};
 pub use crate::sys::durable::sync_dir;
 pub use crate::sys::executor::available;
 pub use crate::sys::heap::fix_heap_thresholds;

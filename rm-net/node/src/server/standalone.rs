@@ -1,5 +1,5 @@
-//! The duties of a standalone server toward its past: it lists its counters, and it recognizes the
-//! clients of another lock service.
+//! The duties of a standalone server toward its past: it lists its counters, refreshes its address
+//! records, and recognizes the clients of another lock service.
 //!
 //! A client names its server's registration in every `Hello`, and the packet carries the client's
 //! epoch. A different registration is normal after a restart. It reveals another service if the
@@ -9,7 +9,7 @@
 //! the new epoch together with the old registration.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use rm_core::coordination::EPOCH_MARGIN;
@@ -18,7 +18,9 @@ use rm_core::time::Time;
 
 use super::Server;
 use crate::context::first_loans::FirstLoans;
-use crate::data_dir::{COUNTER_TYPE, DirectoryPast, NameChange, first_epoch};
+use crate::data_dir::{
+    AddressRecords, COUNTER_TYPE, DirectoryPast, NameChange, REFRESH_INTERVAL, first_epoch,
+};
 
 const LOG_TARGET: &str = "rm_net::server";
 
@@ -45,6 +47,18 @@ impl Server {
         };
         let both = async { tokio::join!(wait, self.write_counters(first)) };
         self.context.ended.run_until_cancelled(both).await;
+    }
+
+    /// Refreshes the address records until the server ends or unlocks its data directory.
+    pub(crate) async fn refresh_records(self: Arc<Self>, records: Weak<AddressRecords>) {
+        let refresh = async {
+            while let Some(records) = records.upgrade() {
+                let executor = &self.context.executor;
+                let _ = executor.spawn_blocking(move || records.refresh()).await;
+                tokio::time::sleep(REFRESH_INTERVAL).await;
+            }
+        };
+        self.context.ended.run_until_cancelled(refresh).await;
     }
 
     /// Spares the next start the wait for a lost predecessor, which this process has finished.
@@ -194,7 +208,7 @@ const fn is_foreign(
     match past {
         DirectoryPast::Recorded => epoch > own_epoch || (epoch == own_epoch && !may_be_predecessor),
         DirectoryPast::WaitInterrupted(_) => epoch > own_epoch || !is_earlier_run,
-        DirectoryPast::MaybeLost(_) | DirectoryPast::None => true,
+        DirectoryPast::MaybeLost(_) | DirectoryPast::None | DirectoryPast::Replaced => true,
     }
 }
 
@@ -209,8 +223,13 @@ const fn diagnosis(past: DirectoryPast, is_waiting: bool) -> &'static str {
         DirectoryPast::None => {
             "a client of an earlier server connected, but the data directory was empty, so a lock \
              may have had two holders with the same fencing token: keep the data directory on a \
-             persistent volume, pass --wait-if-empty, and run only one standalone server at this \
-             address"
+             persistent volume, set --wait-if-empty=true, and run only one standalone server at \
+             this address"
+        }
+        DirectoryPast::Replaced => {
+            "a client of an earlier server connected, but the data directory was empty, so \
+             counters have restarted at 0: keep the data directory on a persistent volume, and run \
+             only one standalone server at this address"
         }
         DirectoryPast::MaybeLost(_)
         | DirectoryPast::WaitInterrupted(_)

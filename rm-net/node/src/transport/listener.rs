@@ -48,6 +48,8 @@ static HANDSHAKES: ProcessLocal<Semaphore> = ProcessLocal::new(|| Semaphore::new
 pub(crate) struct Listeners {
     sockets: ProcessBound<Vec<Listener>>,
     addresses: Vec<Address>,
+    /// The addresses whose port the system has not chosen.
+    fixed_addresses: Vec<Address>,
     /// Round-robin counter that selects the socket to poll first.
     turn: AtomicUsize,
     #[cfg(feature = "rustls")]
@@ -158,6 +160,7 @@ impl Listeners {
         transport: Transport,
     ) -> Result<Self, StartError> {
         let (mut sockets, mut addresses) = (Vec::new(), Vec::new());
+        let mut fixed_addresses = Vec::new();
         for (address, text) in Self::parse(texts)?.into_iter().zip(texts) {
             let bound = bind(&address, mode, &transport).await;
             let socket = bound.map_err(|refused| match refused {
@@ -170,16 +173,20 @@ impl Listeners {
                 },
             })?;
 
-            addresses.push(match &socket {
+            let is_fixed = !matches!(&address, Address::Tcp(tcp) if tcp.has_port_zero());
+            let address = match &socket {
                 Listener::Tcp(socket) => socket.local_addr()?.into(),
                 Listener::Unix { .. } => address,
-            });
+            };
+            fixed_addresses.extend(is_fixed.then(|| address.clone()));
+            addresses.push(address);
             sockets.push(socket);
         }
 
         Ok(Self {
             sockets: ProcessBound::new(sockets),
             addresses,
+            fixed_addresses,
             turn: AtomicUsize::new(0),
             #[cfg(feature = "rustls")]
             transport,
@@ -189,6 +196,11 @@ impl Listeners {
     /// Returns the bound addresses, with the actual port numbers.
     pub(crate) fn addresses(&self) -> &[Address] {
         &self.addresses
+    }
+
+    /// Returns the bound addresses that a later server with the same settings would also have.
+    pub(crate) fn fixed_addresses(&self) -> &[Address] {
+        &self.fixed_addresses
     }
 
     /// Returns the first TCP address.

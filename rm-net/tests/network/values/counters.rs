@@ -37,7 +37,7 @@ impl Site {
 
     fn builder(&self) -> NodeBuilder {
         let builder = Node::builder().listen(self.address()).lease(self.lease);
-        builder.data_dir(self.data())
+        builder.wait_if_empty(false).data_dir(self.data())
     }
 
     async fn start(&self) -> Node {

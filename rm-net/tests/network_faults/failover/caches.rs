@@ -33,7 +33,13 @@ const ROUNDS: u8 = 40;
 
 async fn serve(dir: &TempDir, address: &str) -> NodeIncarnation {
     let builder = Node::builder().name("server").lease(LONG);
-    NodeIncarnation::start(builder.listen(address).data_dir(dir.path())).await
+    NodeIncarnation::start(
+        builder
+            .listen(address)
+            .wait_if_empty(false)
+            .data_dir(dir.path()),
+    )
+    .await
 }
 
 /// Runs the rounds of all clients concurrently, and crashes the server partway through.

@@ -27,7 +27,7 @@ fn victim_lease(builder: ClientBuilder) -> ClientBuilder {
 /// Starts a server at `address`. If the port is 0, the system picks one.
 async fn serve(dir: &Path, address: &str, lease: Duration) -> NodeIncarnation {
     let builder = Node::builder().name("server").lease(lease);
-    NodeIncarnation::start(builder.listen(address).data_dir(dir)).await
+    NodeIncarnation::start(builder.listen(address).wait_if_empty(false).data_dir(dir)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -186,7 +186,13 @@ async fn client_reclaims_more_than_one_send_window_after_a_restart() {
     let dir = tempfile::tempdir().expect("a directory");
     let serve = async |address: &str| {
         let builder = Node::builder().name("server").lease(LONG).listen(address);
-        NodeIncarnation::start(builder.data_dir(dir.path()).value_bytes_max(VALUE.len())).await
+        NodeIncarnation::start(
+            builder
+                .wait_if_empty(false)
+                .data_dir(dir.path())
+                .value_bytes_max(VALUE.len()),
+        )
+        .await
     };
     let server = serve(ANY).await;
     let address = server.endpoint();

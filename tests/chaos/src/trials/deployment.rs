@@ -1,7 +1,8 @@
 //! The hosts and servers of a trial.
 //!
 //! The servers have the settings of the recommended deployment, except for TLS, access rules and
-//! `--wait-if-empty`. Each host is a network namespace, so a dead machine sends no TCP reset.
+//! the wait on an empty directory. Each host is a network namespace, so a dead machine sends no TCP
+//! reset.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -223,6 +224,7 @@ impl Deployment {
     fn rmd(&self, host: Participant, name: &str) -> Result<Command, String> {
         let mut command = self.command(host, self.programs.join("rmd"), name)?;
         command.args(["--json", "--insecure", "--name", name]);
+        command.env("RM_WAIT_IF_EMPTY", "false");
         Ok(command)
     }
 

@@ -30,6 +30,10 @@ pub static RMD: LazyLock<String> = LazyLock::new(|| built::program("rmd").displa
 /// renewal is due after [`TIMEOUT`](crate::process::TIMEOUT).
 pub const LONG_LEASE: &str = "10m";
 
+/// The variable that keeps a server from waiting on an empty directory, and from using the user's
+/// address records. The flag `--wait-if-empty` overrides it.
+pub const THROWAWAY: (&str, &str) = ("RM_WAIT_IF_EMPTY", "false");
+
 /// An `rmd` process on a free port, with a temporary directory. Killed on drop.
 ///
 /// A member of a cluster has the default lease of `rmd`, because its eviction takes real time.
@@ -190,7 +194,7 @@ pub fn rmd(data: &Path) -> Command {
     rmd_at("127.0.0.1:0", data)
 }
 
-/// Returns an `rmd` command that listens on `address` and prints JSON.
+/// Returns an `rmd` command for a throwaway server that listens on `address` and prints JSON.
 pub fn rmd_at(address: &str, data: &Path) -> Command {
     let mut command = program(&RMD);
     for name in [
@@ -207,6 +211,7 @@ pub fn rmd_at(address: &str, data: &Path) -> Command {
     ] {
         command.env_remove(name);
     }
+    command.envs([THROWAWAY]);
     command.args(["--json", "--log", "off", "--listen", address, "--data-dir"]);
     command.arg(data);
     command

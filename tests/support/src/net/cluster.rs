@@ -37,6 +37,7 @@ impl Cluster {
         let builder = Node::builder()
             .name("server")
             .listen("127.0.0.1:0")
+            .wait_if_empty(false)
             .data_dir(dir.path())
             .lease(LONG_LEASE);
         let server = more(builder).start().await.expect("started");

@@ -97,6 +97,11 @@ pub(crate) fn is_own(file: &Metadata) -> bool {
     file.uid() == geteuid().as_raw()
 }
 
+/// Returns `true` if the file belongs to this process's user, and no other user has access.
+pub(crate) fn is_private(file: &Metadata) -> bool {
+    is_own(file) && file.mode() & 0o077 == 0
+}
+
 /// Gives `path` to the owner of `model`, if this process runs as root and that owner is not root.
 #[cfg(feature = "objects")]
 pub(crate) fn copy_owner(model: &Metadata, path: &Path) -> io::Result<()> {

@@ -24,6 +24,12 @@ pub(crate) fn clock_offsets() -> Option<String> {
     fs::read_to_string("/proc/self/timens_offsets").ok()
 }
 
+/// Returns the identity of this thread's network namespace, if the system has namespaces.
+pub(crate) fn network_namespace() -> Option<String> {
+    let link = fs::read_link("/proc/thread-self/ns/net").ok()?;
+    Some(link.display().to_string())
+}
+
 /// Returns the maximum number of files that this process may open.
 pub(crate) fn files_max() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)

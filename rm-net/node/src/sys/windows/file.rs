@@ -73,6 +73,10 @@ pub(crate) const fn is_own(_: &Metadata) -> bool {
     false
 }
 
+pub(crate) const fn is_private(_: &Metadata) -> bool {
+    false
+}
+
 pub(crate) fn check_writable(_: &Path) -> io::Result<()> {
     Err(unsupported())
 }

@@ -12,6 +12,10 @@ pub(crate) const fn clock_offsets() -> Option<String> {
     None
 }
 
+pub(crate) const fn network_namespace() -> Option<String> {
+    None
+}
+
 pub(crate) const fn files_max() -> u64 {
     u64::MAX
 }

@@ -55,7 +55,11 @@ impl ObjectServer {
         let socket = format!("unix:{}", dir.path().join("socket").display());
         let node = Node::builder().name("n1").objects().rules(rules);
         let node = node.listen("127.0.0.1:0").listen(socket).lease(LONG_LEASE);
-        let node = node.data_dir(dir.path().join("data")).start().await;
+        let node = node
+            .wait_if_empty(false)
+            .data_dir(dir.path().join("data"))
+            .start()
+            .await;
         let node = node.expect("started");
         Self { node, dir }
     }

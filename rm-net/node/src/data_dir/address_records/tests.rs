@@ -1,0 +1,326 @@
+//! Tests of servers that follow each other at one address, on the same or another data directory.
+
+use std::os::unix::fs::PermissionsExt as _;
+
+use rm_core::cluster::{MissingValues, SavedLedgers};
+use rm_core::id::{Boot, Incarnation, NodeId};
+use rm_process::FixedPath;
+use tempfile::TempDir;
+
+use super::*;
+use crate::data_dir::{DirectoryPast, IfEmpty, LoanNotes, STATE, Store};
+
+const LEASE: Duration = Duration::from_secs(600);
+const ADDRESS: &str = "127.0.0.1:7600";
+const CLIENT: Incarnation = Incarnation {
+    node: NodeId(1),
+    boot: Boot(1),
+};
+
+/// A directory with a user's state directory and several data directories.
+struct Machine(TempDir);
+
+impl Machine {
+    fn new() -> Self {
+        Self(tempfile::tempdir().expect("a directory"))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn start(&self, dir: &str) -> (Store, Option<Duration>) {
+        self.start_at(ADDRESS, dir, None)
+    }
+
+    fn start_at(&self, address: &str, dir: &str, wait: Option<bool>) -> (Store, Option<Duration>) {
+        let plan = RecordPlan {
+            state_home: Some(self.path("home/state")),
+            addresses: vec![address.parse().expect("an address")],
+        };
+        let if_empty = IfEmpty::of(wait, &plan.addresses);
+        Store::open(FixedPath::new(self.path(dir)), LEASE, if_empty, 0, &plan).expect("usable")
+    }
+
+    fn records(&self) -> Vec<PathBuf> {
+        let entries = fs::read_dir(self.path("home/state").join(DIRECTORY));
+        let entries = entries.into_iter().flatten();
+        entries.map(|it| it.expect("readable").path()).collect()
+    }
+
+    fn stored(&self) -> StoredRecord {
+        let bytes = fs::read(&self.records()[0]).expect("readable");
+        parse(&bytes).expect("intact").expect("written")
+    }
+
+    fn change_record(&self, change: impl FnOnce(&mut StoredRecord)) {
+        let mut stored = self.stored();
+        change(&mut stored);
+        let bytes = serde_json::to_vec(&stored).expect("encoded");
+        fs::write(&self.records()[0], bytes).expect("written");
+    }
+}
+
+fn lend(store: Store) -> LoanNotes {
+    let mut notes = LoanNotes::Disk(store);
+    notes.set_lent().expect("written");
+    notes.add_borrower(CLIENT, "client").expect("written");
+    notes
+}
+
+/// Ends a server as a clean stop does.
+fn save(store: Store) {
+    store.save_ledgers(&SavedLedgers {
+        epoch: Some(store.epoch()),
+        lease: LEASE,
+        renewal_pause: Duration::ZERO,
+        missing: MissingValues::Doubted(BTreeSet::new()),
+        books: Vec::new(),
+    });
+}
+
+fn waits_for_lost_directory(store: &Store) -> bool {
+    store.past().until_next_minute().is_some()
+}
+
+#[test]
+fn only_a_local_server_is_exempt_from_the_first_wait() {
+    for (address, wait, waits) in [
+        (ADDRESS, None, false),
+        ("[::1]:7600", None, false),
+        ("unix:/run/rmd.sock", None, false),
+        ("0.0.0.0:7600", None, true),
+        ("10.0.0.1:7600", None, true),
+        (ADDRESS, Some(true), true),
+        ("10.0.0.1:7600", Some(false), false),
+    ] {
+        let (_, trusted) = Machine::new().start_at(address, "data", wait);
+        assert_eq!(trusted.is_some(), waits, "{address} {wait:?}");
+    }
+}
+
+#[test]
+fn one_network_address_ends_the_exemption() {
+    let addresses = [ADDRESS, "10.0.0.1:7600"].map(|it| it.parse().expect("an address"));
+    assert_eq!(IfEmpty::of(None, &addresses), IfEmpty::Wait);
+}
+
+#[test]
+fn successor_waits_out_the_loans_of_a_lost_directory_in_a_higher_epoch() {
+    let machine = Machine::new();
+    let mut lost = lend(machine.start("lost").0);
+    let raised = lost.store().expect("open").next_epoch(first_epoch() + 100);
+    drop(lost);
+
+    let (store, trusted) = machine.start("empty");
+    assert!(store.epoch() > raised.expect("written"));
+    assert_eq!((trusted, store.former_borrowers()), (Some(LEASE), None));
+    assert_eq!(store.past(), DirectoryPast::MaybeLost(Duration::ZERO));
+}
+
+#[test]
+fn loans_outlast_a_second_loss_during_the_wait() {
+    let machine = Machine::new();
+    drop(lend(machine.start("first").0));
+    drop(machine.start("second"));
+    assert_eq!(machine.start("third").1, Some(LEASE));
+}
+
+#[test]
+fn successor_does_not_wait_after_the_last_client_has_left() {
+    let machine = Machine::new();
+    lend(machine.start("lost").0).remove_borrower(CLIENT);
+    let lost_epoch = machine.stored().server.epoch;
+
+    let (store, trusted) = machine.start("empty");
+    assert!(store.epoch() > lost_epoch && trusted.is_none());
+}
+
+#[test]
+fn restart_on_the_same_directory_waits_only_for_its_listed_borrowers() {
+    let machine = Machine::new();
+    drop(lend(machine.start("data").0));
+    let (store, _) = machine.start("data");
+    let expected = os::process::boot_id().map(|_| BTreeSet::from([CLIENT]));
+    assert_eq!(store.former_borrowers(), expected.as_ref());
+}
+
+#[test]
+fn loans_expire_only_when_a_lease_has_passed_on_both_clocks() {
+    let at = |wall, uptime| ClockReading {
+        wall: Duration::from_secs(wall),
+        uptime: Duration::from_secs(uptime),
+    };
+    let stored = StoredRecord {
+        server: ServerRecord {
+            service: 1,
+            epoch: 1,
+            lease: Some(Duration::from_secs(15)),
+        },
+        written: at(1_000, 100),
+    };
+    for (now, has_loans) in [
+        (at(1_016, 116), true),
+        (at(1_020, 120), false),
+        // The wall clock was set.
+        (at(9_000, 101), true),
+        (at(500, 101), true),
+        // The machine has restarted.
+        (at(9_000, 5), true),
+        (at(9_000, 20), false),
+    ] {
+        assert_eq!(stored.at(now).lease.is_some(), has_loans, "{now:?}");
+    }
+}
+
+#[test]
+fn running_predecessor_keeps_its_loans_and_cannot_change_the_new_record() {
+    let machine = Machine::new();
+    let mut running = lend(machine.start("first").0);
+    machine.change_record(|stored| {
+        stored.server.lease = Some(LEASE_MIN);
+        (stored.written.wall, stored.written.uptime) = Default::default();
+    });
+    let (store, trusted) = machine.start("second");
+    assert_eq!(trusted, Some(LEASE_MIN));
+
+    running.remove_borrower(CLIENT);
+    assert_eq!(machine.stored().server.epoch, store.epoch());
+}
+
+#[test]
+fn refresh_restores_a_deleted_record() {
+    let machine = Machine::new();
+    let mut notes = lend(machine.start("lost").0);
+    fs::remove_dir_all(machine.path("home")).expect("removed");
+    notes.store().expect("open").records.refresh();
+    drop(notes);
+    assert_eq!(machine.start("empty").1, Some(LEASE));
+}
+
+#[test]
+fn returning_directory_discards_its_ledgers_and_waits_for_the_loans_of_its_stand_in() {
+    let machine = Machine::new();
+    save(machine.start("original").0);
+    drop(lend(machine.start("stand-in").0));
+
+    let (mut store, trusted) = machine.start("original");
+    assert_eq!((trusted, store.counters()), (Some(LEASE), None));
+    assert!(store.take_ledgers().is_none());
+}
+
+#[test]
+fn two_services_that_take_turns_keep_their_ledgers() {
+    let machine = Machine::new();
+    save(machine.start("one").0);
+    save(machine.start("other").0);
+    let other_epoch = machine.stored().server.epoch;
+
+    let (mut store, trusted) = machine.start("one");
+    assert!(store.epoch() > other_epoch && trusted.is_none());
+    assert!(store.take_ledgers().is_some());
+}
+
+#[test]
+fn snapshot_from_an_earlier_epoch_loses_its_counters() {
+    let machine = Machine::new();
+    save(machine.start("data").0);
+    machine.change_record(|stored| stored.server.epoch += 100);
+    let later_epoch = machine.stored().server.epoch;
+
+    let (mut store, _) = machine.start("data");
+    assert!(store.epoch() > later_epoch);
+    assert!(store.take_ledgers().is_none() && store.counters().is_none());
+}
+
+#[test]
+fn snapshot_from_before_the_first_client_waits_for_that_client() {
+    let machine = Machine::new();
+    let (store, _) = machine.start("data");
+    let state = machine.path("data").join(STATE);
+    let snapshot = fs::read(&state).expect("readable");
+    drop(lend(store));
+    fs::write(state, snapshot).expect("written");
+    assert_eq!(machine.start("data").1, Some(LEASE));
+}
+
+#[test]
+fn record_applies_only_to_the_addresses_that_its_server_covered() {
+    for (first, second, waits) in [
+        (ADDRESS, "127.0.0.1:7601", false),
+        (ADDRESS, "127.0.0.2:7600", false),
+        ("0.0.0.0:7600", ADDRESS, true),
+        ("[::]:7600", ADDRESS, true),
+    ] {
+        let machine = Machine::new();
+        drop(lend(machine.start_at(first, "lost", None).0));
+        let (_, trusted) = machine.start_at(second, "empty", None);
+        assert_eq!(trusted.is_some(), waits, "{first} {second}");
+    }
+}
+
+#[test]
+fn opting_out_neither_reads_nor_writes_a_record() {
+    let machine = Machine::new();
+    drop(lend(machine.start("lost").0));
+    let epoch = machine.stored().server.epoch;
+
+    let (store, trusted) = machine.start_at(ADDRESS, "empty", Some(false));
+    assert!(trusted.is_none() && store.records().is_none());
+    assert_eq!(machine.stored().server.epoch, epoch);
+}
+
+#[test]
+fn record_inside_the_data_directory_gives_no_exemption() {
+    let machine = Machine::new();
+    assert!(waits_for_lost_directory(&machine.start("home").0));
+    assert!(!machine.path("home/state").exists());
+}
+
+#[test]
+fn directory_that_other_users_can_write_gives_no_exemption() {
+    let machine = Machine::new();
+    let dir = machine.path("home/state").join(DIRECTORY);
+    fs::create_dir_all(&dir).expect("created");
+    fs::set_permissions(dir, fs::Permissions::from_mode(0o777)).expect("changed");
+    assert!(waits_for_lost_directory(&machine.start("data").0));
+}
+
+#[test]
+fn damaged_record_gives_no_exemption_and_is_replaced() {
+    let machine = Machine::new();
+    drop(machine.start("lost"));
+    fs::write(&machine.records()[0], [0; RECORD_BYTES]).expect("written");
+
+    let (store, _) = machine.start("empty");
+    assert!(waits_for_lost_directory(&store));
+    assert_eq!(machine.stored().server.epoch, store.epoch());
+}
+
+#[test]
+fn missing_record_does_not_delay_a_directory_with_a_past() {
+    let machine = Machine::new();
+    drop(machine.start_at(ADDRESS, "data", Some(false)));
+    fs::write(machine.path("home"), "not a directory").expect("written");
+    assert_eq!(machine.start("data").1, None);
+}
+
+#[test]
+fn start_removes_only_the_records_that_constrain_no_successor() {
+    let (past, future) = (first_epoch() - 1, first_epoch() + 100);
+    for (epoch, lease, is_running, is_kept) in [
+        (past, None, false, false),
+        (past, None, true, true),
+        (past, Some(LEASE), false, true),
+        (future, None, false, true),
+    ] {
+        let machine = Machine::new();
+        let running = Some(machine.start("first")).filter(|_| is_running);
+        machine.change_record(|it| (it.server.epoch, it.server.lease) = (epoch, lease));
+        let record = machine.records().remove(0);
+
+        drop(machine.start_at("127.0.0.1:7601", "second", None));
+        assert_eq!(record.exists(), is_kept, "{epoch} {lease:?} {is_running}");
+        drop(running);
+    }
+}
