@@ -316,6 +316,9 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
 
     /// Returns the fencing token. The token is nonzero and greater than that of every conflicting
     /// hold that ended before this one began. Tokens for PW and EX are odd.
+    ///
+    /// A token for NL, CR or CW must not raise a store's high-water mark, because the store would
+    /// then reject a valid writer.
     #[must_use]
     pub const fn fence(&self) -> u64 {
         self.held.fence()

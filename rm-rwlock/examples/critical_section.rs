@@ -19,8 +19,8 @@ use rm_rwlock::{RwLock, RwLockType};
 
 /// A number in a store that checks fencing tokens.
 trait Number {
-    /// Reads the number. From now on, the store rejects tokens lower than `token`.
-    async fn open(&self, token: u64) -> Result<u64, Refused>;
+    /// Reads the number. From now on, the store rejects the writes of earlier holders.
+    async fn load(&self, token: u64) -> u64;
     /// Writes the number, unless the store has seen a higher token.
     async fn write(&self, token: u64, number: u64) -> Result<(), Refused>;
 }
@@ -28,7 +28,7 @@ trait Number {
 /// The code under test.
 async fn add_one(lock: &RwLock, number: &impl Number) -> Result<(), Box<dyn Error>> {
     let writer = lock.write().await?;
-    let old = number.open(writer.fence()).await?;
+    let old = number.load(writer.fence()).await;
     number.write(writer.fence(), old + 1).await?;
     Ok(())
 }
@@ -60,10 +60,12 @@ struct FakeAt {
 }
 
 impl Number for FakeAt {
-    async fn open(&self, token: u64) -> Result<u64, Refused> {
+    async fn load(&self, token: u64) -> u64 {
         self.node.step().await; // the request is in flight, so faults can occur here
-        self.fake.mark.set(self.fake.mark.get().admit_write(token)?);
-        Ok(self.fake.number.get())
+        self.fake
+            .mark
+            .set(self.fake.mark.get().raise_for_load(token));
+        self.fake.number.get()
     }
 
     async fn write(&self, token: u64, number: u64) -> Result<(), Refused> {

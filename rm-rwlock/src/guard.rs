@@ -136,8 +136,8 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
     /// only reads, but its token is also odd, because only one such guard exists at a time.
     /// Upgrading it yields a higher token.
     ///
-    /// Pass the token to the store that the lock protects. The store keeps the highest token used
-    /// for a *write* and rejects lower ones. Reads do not change that high-water mark. See
+    /// Pass the token to the store with every write, and with every read that feeds a write or a
+    /// cache. The store then rejects the writes of earlier holders. See
     /// [`fencing`](crate::fencing) for the full rule and for ready-made implementations.
     #[must_use]
     pub const fn fence(&self) -> u64 {

@@ -26,7 +26,10 @@ use crate::mode::{LockMode, Mode, Read, Upgradable, Write};
 
 impl<R: ResourceRef<RwLockType>> Guard<Upgradable, R> {
     /// Upgrades to a write guard once the current readers have released the lock. No writer can
-    /// intervene, so the data that you have read remains valid.
+    /// acquire the lock in between.
+    ///
+    /// The data that you have read remains valid if the read
+    /// [raised the store's high-water mark](crate::fencing). Write with the new guard's token.
     ///
     /// # Examples
     ///

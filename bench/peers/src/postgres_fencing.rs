@@ -1,6 +1,8 @@
 //! Tests of the SQL fencing recipe against a real PostgreSQL. They are in this package because it can
 //! start that server.
 
+mod paths;
+
 use std::time::Duration;
 
 use rm_rwlock::fencing::HighWaterMark;
@@ -39,7 +41,12 @@ impl Database {
         let (server, admin) = started.expect("the server starts");
         let volumes = "CREATE TABLE volumes (id INT, size BIGINT, fence BIGINT NOT NULL DEFAULT 0);
                        INSERT INTO volumes (id, size) VALUES (42, 0)";
-        for statements in [POSTGRES.create_table, POSTGRES.create_table, volumes] {
+        let tables = [
+            POSTGRES.create_table,
+            POSTGRES.create_last_write_table,
+            POSTGRES.path.create_table,
+        ];
+        for statements in tables.into_iter().chain(tables).chain([volumes]) {
             admin.batch_execute(statements).await.expect("created");
         }
         Some(Self { server, admin })
@@ -119,15 +126,36 @@ async fn load_of_a_reader_rejects_only_earlier_writers() {
     let Some(database) = Database::start().await else {
         return;
     };
-    assert!(database.write(OLD).await);
 
-    let mark = bind_for_load(OLD + 1).expect("the token fits");
-    let reader = database.connect().await;
-    let raised = reader.execute(POSTGRES.admit_write, &[&LOCK, &mark]).await;
-    assert_eq!(raised.expect("the mark is valid"), 1);
+    // The first load creates the row, and the last one must not lower the mark.
+    for reader in [OLD - 1, OLD + 1, OLD - 1] {
+        let mark = bind_for_load(reader).expect("the token fits");
+        let raised = database
+            .admin
+            .execute(POSTGRES.raise_for_load, &[&LOCK, &mark])
+            .await;
+        raised.expect("the mark is valid");
+    }
 
     assert!(!database.write(OLD).await);
     assert!(database.write(NEW).await);
+}
+
+#[tokio::test]
+async fn last_write_is_the_token_that_was_recorded_last() {
+    let Some(Database {
+        server: _server,
+        admin,
+    }) = Database::start().await
+    else {
+        return;
+    };
+    for token in [OLD, NEW].map(u64::cast_signed) {
+        let recorded = admin.execute(POSTGRES.record_write, &[&LOCK, &token]).await;
+        recorded.expect("a valid statement");
+        let row = admin.query_one(POSTGRES.last_write, &[&LOCK]).await;
+        assert_eq!(row.expect("a row").get::<_, i64>(0), token);
+    }
 }
 
 #[tokio::test]
@@ -218,20 +246,29 @@ async fn stale_write_that_overlaps_a_newer_one_fails_at_every_isolation_level() 
 }
 
 #[tokio::test]
-async fn statement_for_a_single_row_rejects_a_stale_token() {
-    const RECIPE: &str =
+async fn statements_for_a_single_row_reject_a_stale_token() {
+    const LOAD: &str = "UPDATE volumes SET fence = :mark WHERE id = :id AND fence < :mark";
+    const WRITE: &str =
         "UPDATE volumes SET size = :size, fence = :token WHERE id = :id AND fence <= :token";
-    assert!(include_str!("../../../docs/guides/fencing.md").contains(RECIPE));
     let Some(database) = Database::start().await else {
         return;
     };
 
-    let statement = RECIPE
-        .replace(":size", "$1")
-        .replace(":token", "$1")
-        .replace(":id", "42");
-    for (token, rows) in [(NEW, 1), (NEW, 1), (OLD, 0)] {
-        let token = bind(token).expect("a writer's token");
+    for (recipe, token, rows) in [
+        (WRITE, bind(OLD), 1),
+        (LOAD, bind_for_load(OLD + 1), 1),
+        (LOAD, bind_for_load(OLD - 1), 0),
+        (WRITE, bind(OLD), 0),
+        (WRITE, bind(NEW), 1),
+        (WRITE, bind(NEW), 1),
+    ] {
+        assert!(include_str!("../../../docs/guides/fencing.md").contains(recipe));
+        let statement = [":size", ":token", ":mark"]
+            .iter()
+            .fold(recipe.replace(":id", "42"), |sql, name| {
+                sql.replace(name, "$1")
+            });
+        let token = token.expect("the token fits");
         let changed = database.admin.execute(&statement, &[&token]).await;
         assert_eq!(changed.expect("a valid statement"), rows);
     }

@@ -71,11 +71,13 @@ async fn a_fenced_file_refuses_a_writer_whose_lease_expired() {
     let successor = write(&cluster.client("successor").await, "x").await;
     file.raise_mark(successor.fence()).expect("a newer token");
     assert!(file.write(late.fence(), b"late").is_err());
+    file.write(successor.fence(), b"new")
+        .expect("a newer token");
     assert!(file.read(late.fence()).is_err());
     let reader = successor.downgrade();
     assert!(file.write(reader.fence(), b"shared").is_err());
     let content = file.read(reader.fence()).expect("a newer token");
-    assert_eq!(content.as_deref(), Some(&b"old"[..]));
+    assert_eq!(content.as_deref(), Some(&b"new"[..]));
 }
 
 #[cfg(feature = "etcd")]
@@ -96,4 +98,11 @@ fn the_etcd_recipe_refuses_a_smaller_token_and_a_missing_mark() {
         [101, 101, 99, 103].map(is_admitted),
         [true, true, false, true]
     );
+
+    for reader in [104_u64, 100] {
+        let mark = format!("{:020}", reader | 1);
+        let script = format!("value(\"mark\") < \"{mark}\"\n\nput mark {mark}\n\n\n");
+        let _ = etcd.ctl_with_input(&["txn"], &script);
+    }
+    assert_eq!([103, 105].map(is_admitted), [false, true]);
 }

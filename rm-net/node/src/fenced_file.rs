@@ -1,12 +1,12 @@
 //! A file that rejects writes with stale fencing tokens. It applies the rule of
 //! [`rm_rwlock::fencing`] to files.
 //!
-//! A fenced file consists of three files in one directory:
+//! A fenced file consists of four files in one directory:
 //!
 //! * `NAME` holds the content. It is always complete, and any program may read it.
-//! * `NAME.fence` holds the [`HighWaterMark`] (the *mark*), which is the highest token that has
-//!   been used for a write.
-//! * `NAME.lock` is locked with `flock` while a writer checks its token and replaces the content.
+//! * `NAME.fence` holds the [`HighWaterMark`] (the *mark*), which rejects stale writers.
+//! * `NAME.last-write` holds the [`LastWrite`], which rejects stale readers.
+//! * `NAME.lock` is locked with `flock` while a process raises the mark or replaces the content.
 //!   It is never replaced, because a lock on a replaced file would not exclude other writers.
 //!
 //! A write takes the following steps, and syncs each one to disk before starting the next:
@@ -15,20 +15,20 @@
 //! 2. Write the new content to a temporary file.
 //! 3. Write the new mark and rename it to `NAME.fence`. An unchanged mark is written too, because
 //!    an earlier write may have failed to sync it.
-//! 4. Rename the new content to `NAME`.
+//! 4. Write the token and rename it to `NAME.last-write`.
+//! 5. Rename the new content to `NAME`.
 //!
-//! A crash after step 1 or 2 changes nothing. A crash after step 3 leaves the new mark and the old
-//! content, so older tokens are rejected while the same token and later ones are accepted. The next
-//! writer overwrites any leftover temporary files. The mark is raised *before* the content is
-//! replaced, so the content's token never exceeds the mark.
+//! A crash after step 1 or 2 changes nothing. A crash after step 3 or 4 leaves the new mark and the
+//! old content, so older tokens are rejected while the same token and later ones are accepted. The
+//! next writer overwrites any leftover temporary files. The content is replaced *last*, so its
+//! token never exceeds the tokens in the other two files.
 //!
-//! For the same reason, a reader needs no lock. It reads the content first and the mark second. The
-//! mark never decreases. If the current mark admits the reader's token, the mark that was in effect
-//! when the content was written would therefore have admitted it too.
+//! For the same reason, a reader needs no lock. It reads the content first and `NAME.last-write`
+//! second. If that token does not exceed the reader's, neither does the content's token.
 //!
 //! Writers never wait. If the file is locked, the write fails with [`FencedFileError::Busy`]. The
 //! distributed lock that issued the token already excludes other valid holders, so the competing
-//! writer must have lost its lock, and it may stay paused for hours.
+//! process must have lost its lock, and it may stay paused for hours.
 //!
 //! Each write creates a new file with default permissions. Use fenced files only on local file
 //! systems, because a network file server may drop the `flock` of a client that it cannot reach.
@@ -37,15 +37,21 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use rm_process::FixedPath;
-use rm_rwlock::fencing::{HighWaterMark, Refused};
+use rm_rwlock::fencing::{HighWaterMark, LastWrite, Refused};
 use thiserror::Error;
 
-use crate::sys::durable::{ExclusiveFlock, found, publish, stage};
+use crate::sys::durable::{ExclusiveFlock, found, publish, stage, sync_dir};
 
 /// Maximum size of the high-water mark file: twenty digits and a newline.
 const MARK_BYTES_MAX: u64 = 21;
+/// How long a raise waits for the lock file, which a concurrent reader may have locked.
+const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval at which a raise retries the lock file.
+const RAISE_RETRY_DELAY: Duration = Duration::from_millis(2);
 
 /// A file that is replaced atomically and rejects writes with stale fencing tokens.
 ///
@@ -59,18 +65,20 @@ const MARK_BYTES_MAX: u64 = 21;
 /// # let dir = tempfile::tempdir()?;
 /// # std::env::set_current_dir(&dir)?;
 /// let file = FencedFile::new("volumes.json")?;
-/// file.write(105, b"{}")?;
+/// file.raise_mark(105)?; // before a read that feeds a write
+/// assert_eq!(file.read(105)?, None);
 /// assert!(matches!(file.write(101, b"late"), Err(FencedFileError::Refused { .. })));
-/// assert_eq!(file.read(106)?.as_deref(), Some(&b"{}"[..]));
+/// file.write(105, b"{}")?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct FencedFile {
     content: PathBuf,
     mark: PathBuf,
+    last_write: PathBuf,
     lock: PathBuf,
     /// The resolved directory. It is kept alive so that the paths in the other fields stay valid.
-    _dir: FixedPath,
+    dir: FixedPath,
 }
 
 /// The steps of a write. A step is reported after it has been synced to disk.
@@ -80,6 +88,7 @@ enum WriteStep {
     ContentStaged,
     MarkStaged,
     MarkRaised,
+    WriteRecorded,
     Replaced,
 }
 
@@ -109,24 +118,24 @@ impl FencedFile {
         Ok(Self {
             content: dir.join(name),
             mark: dir.join(with(name.into(), ".fence")),
+            last_write: dir.join(with(name.into(), ".last-write")),
             lock: dir.join(with(name.into(), ".lock")),
-            _dir: fixed,
+            dir: fixed,
         })
     }
 
-    /// Returns the content, or `None` if the file has never been written. Does not change the
-    /// high-water mark.
+    /// Returns the content, or `None` if the file has never been written. This needs no write
+    /// access. If the content feeds a write or a cache, call [`Self::raise_mark`] first.
     ///
     /// # Errors
     ///
-    /// Returns a [`FencedFileError`] if a holder with a later token has written, or if the content
-    /// or the mark cannot be read.
+    /// Returns a [`FencedFileError`] if a later holder has written, or if the content or the last
+    /// writer's token cannot be read. A valid guard's token is never rejected.
     pub fn read(&self, token: u64) -> Result<Option<Vec<u8>>, FencedFileError> {
-        // Read the content before the high-water mark (the highest token used so far). The module
-        // documentation explains why.
+        // Read the content before the last writer's token. The module documentation explains why.
         let content = found(fs::read(&self.content)).map_err(at(&self.content))?;
-        let admitted = self.mark()?.admit_read(token);
-        admitted.map_err(|refused| self.refused(refused))?;
+        let checked = LastWrite(read_number(&self.last_write)?).check_read(token);
+        checked.map_err(|refused| self.refused(refused))?;
         Ok(content)
     }
 
@@ -139,47 +148,59 @@ impl FencedFile {
     /// the mark is damaged, or I/O fails. After an [`Io`](FencedFileError::Io) error, the file has
     /// either the old or the new content, never a mixture. It is safe to retry with the same token.
     pub fn write(&self, token: u64, content: &[u8]) -> Result<(), FencedFileError> {
-        self.replace(token, Some(content), &mut |_| Ok(()))
+        self.replace(token, content, &mut |_| Ok(()))
     }
 
-    /// Raises the high-water mark to `token` without changing the content, so that older holders
-    /// can no longer write. Call this before reading if you will act on what you read. The new mark
-    /// is on disk when this method returns.
+    /// Raises the high-water mark without changing the content, so that the holders before `token`
+    /// can no longer write. Call this before a read that feeds a write or a cache. No token is
+    /// rejected. The mark is on disk when this method returns.
     ///
     /// # Errors
     ///
-    /// Returns a [`FencedFileError`] if the token is rejected, another writer has locked the file,
-    /// the mark is damaged, or I/O fails.
+    /// Returns a [`FencedFileError`] if another process keeps the file locked for ten seconds, the
+    /// mark is damaged, or I/O fails.
     pub fn raise_mark(&self, token: u64) -> Result<(), FencedFileError> {
-        self.replace(token, None, &mut |_| Ok(()))
+        self.raise_mark_within(token, RAISE_TIMEOUT)
     }
 
-    /// Returns the high-water mark, which is the highest token that has been used for a write.
+    /// Returns the high-water mark, below which writes are rejected.
     ///
     /// # Errors
     ///
     /// Returns [`FencedFileError::Io`] if the mark cannot be read, or [`FencedFileError::Damaged`]
     /// if it is invalid.
     pub fn mark(&self) -> Result<HighWaterMark, FencedFileError> {
-        let Some(file) = found(File::open(&self.mark)).map_err(at(&self.mark))? else {
-            return Ok(HighWaterMark::NONE);
+        HighWaterMark::stored(read_number(&self.mark)?).map_err(|_| damaged(&self.mark))
+    }
+
+    fn raise_mark_within(&self, token: u64, timeout: Duration) -> Result<(), FencedFileError> {
+        let deadline = Instant::now() + timeout;
+        let _locked = loop {
+            // A mark that is high enough needs no lock, but its writer may not have synced it yet.
+            let mark = self.mark()?;
+            if mark.raise_for_load(token) == mark {
+                return sync_dir(self.dir.resolved()).map_err(at(&self.mark));
+            }
+
+            match self.lock() {
+                Err(FencedFileError::Busy { .. }) if Instant::now() < deadline => {
+                    thread::sleep(RAISE_RETRY_DELAY);
+                }
+                locked => break locked?,
+            }
         };
-        let mut text = String::new();
-        // Read one extra byte to detect an oversized file.
-        match file.take(MARK_BYTES_MAX + 1).read_to_string(&mut text) {
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(self.damaged()),
-            Err(error) => return Err(at(&self.mark)(error)),
-        }
-        let digits = text.strip_suffix('\n').ok_or_else(|| self.damaged())?;
-        let highest = digits.parse().map_err(|_| self.damaged())?;
-        HighWaterMark::stored(highest).map_err(|_| self.damaged())
+
+        let mark = self.mark()?.raise_for_load(token);
+        let staged = stage_number(&self.mark, mark.highest());
+        staged
+            .and_then(|()| publish(&self.mark))
+            .map_err(at(&self.mark))
     }
 
     fn replace(
         &self,
         token: u64,
-        content: Option<&[u8]>,
+        content: &[u8],
         reached: Hook<'_>,
     ) -> Result<(), FencedFileError> {
         let _locked = self.lock()?;
@@ -189,28 +210,29 @@ impl FencedFile {
             .map_err(at(&self.content))
     }
 
-    /// Performs steps 2 to 4 of a write (see the module documentation). The caller holds the lock
+    /// Performs steps 2 to 5 of a write (see the module documentation). The caller holds the lock
     /// and has checked the token.
     fn replace_locked(
         &self,
         mark: HighWaterMark,
-        content: Option<&[u8]>,
+        content: &[u8],
         reached: Hook<'_>,
     ) -> io::Result<()> {
         reached(WriteStep::Admitted)?;
-        if let Some(content) = content {
-            stage(&self.content, content)?;
-            reached(WriteStep::ContentStaged)?;
-        }
-        stage(&self.mark, format!("{}\n", mark.highest()).as_bytes())?;
+        stage(&self.content, content)?;
+        reached(WriteStep::ContentStaged)?;
+
+        stage_number(&self.mark, mark.highest())?;
         reached(WriteStep::MarkStaged)?;
         publish(&self.mark)?;
         reached(WriteStep::MarkRaised)?;
-        if content.is_some() {
-            publish(&self.content)?;
-            reached(WriteStep::Replaced)?;
-        }
-        Ok(())
+
+        stage_number(&self.last_write, mark.highest())?;
+        publish(&self.last_write)?;
+        reached(WriteStep::WriteRecorded)?;
+
+        publish(&self.content)?;
+        reached(WriteStep::Replaced)
     }
 
     fn lock(&self) -> Result<ExclusiveFlock, FencedFileError> {
@@ -227,12 +249,32 @@ impl FencedFile {
             why,
         }
     }
+}
 
-    fn damaged(&self) -> FencedFileError {
-        FencedFileError::Damaged {
-            path: self.mark.clone(),
-        }
+/// Reads a file that contains one token. Returns 0 if the file does not exist.
+fn read_number(path: &Path) -> Result<u64, FencedFileError> {
+    let Some(file) = found(File::open(path)).map_err(at(path))? else {
+        return Ok(0);
+    };
+
+    // Read one extra byte to detect an oversized file.
+    let mut text = String::new();
+    match file.take(MARK_BYTES_MAX + 1).read_to_string(&mut text) {
+        Ok(_) => {}
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(damaged(path)),
+        Err(error) => return Err(at(path)(error)),
     }
+
+    let digits = text.strip_suffix('\n').ok_or_else(|| damaged(path))?;
+    digits.parse().map_err(|_| damaged(path))
+}
+
+fn stage_number(path: &Path, number: u64) -> io::Result<()> {
+    stage(path, format!("{number}\n").as_bytes())
+}
+
+fn damaged(path: &Path) -> FencedFileError {
+    FencedFileError::Damaged { path: path.into() }
 }
 
 fn with(mut name: OsString, ending: &str) -> OsString {
@@ -262,14 +304,13 @@ pub enum FencedFileError {
         /// The path of the lock file.
         lock: PathBuf,
     },
-    /// The high-water mark file is invalid, so the last writer's token is unknown. Nothing was
-    /// written.
+    /// The stored high-water mark or last writer's token is invalid. Nothing was written.
     #[error(
         "{} is damaged: replace its content with one line containing an odd number higher \
          than every token issued so far, such as the token of a newly acquired write guard", path.display()
     )]
     Damaged {
-        /// The path of the high-water mark file.
+        /// The path of the invalid file.
         path: PathBuf,
     },
     /// An I/O operation on the file or its directory failed.

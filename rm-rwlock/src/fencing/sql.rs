@@ -1,9 +1,8 @@
-//! Fencing in a SQL database, using a table of high-water marks and one statement that checks and
-//! raises a mark.
+//! Fencing in a SQL database, using a table of high-water marks.
 //!
 //! The database keeps one row per lock in `rm_fence`. A transaction that writes under the lock
-//! starts with [`Statements::admit_write`]. If that statement changes no row, a later hold has
-//! written, and you must roll back. If it changes one row, that row stays locked until the
+//! starts with [`Statements::admit_write`]. If that statement changes no row, the token is
+//! stale, and you must roll back. If it changes one row, that row stays locked until the
 //! transaction ends. No other transaction can then raise the mark between the check and your other
 //! statements, and the mark rises if and only if those statements commit.
 //!
@@ -14,10 +13,13 @@
 //!
 #![cfg_attr(not(doctest), doc = include_str!("sql_example.md"))]
 //!
-//! **Reading.** To read under a lock, query the mark ([`Statements::mark`]) in the same transaction
-//! and snapshot as the data, and check it with [`HighWaterMark::admit_read`]. If there is no row,
-//! nothing has been written ([`HighWaterMark::NONE`]). A read does not change the mark. To cache
-//! the data, use [`bind_for_load`] instead.
+//! **Loads.** Run [`Statements::raise_for_load`] before a read that feeds a write or a cache. A
+//! transaction that starts with `admit_write` has already raised the mark for its own reads.
+//!
+//! **Stale readers.** To reject them, let each writer also run [`Statements::record_write`]. A
+//! reader runs [`Statements::last_write`] after its other queries, or in the same snapshot.
+//!
+//! **Path locks** have their own [`PathStatements`].
 //!
 //! **A single row.** If the lock protects a single row, you can store the mark in that row, in a
 //! column `fence BIGINT NOT NULL DEFAULT 0`. One statement then does both the check and the write.
@@ -27,7 +29,13 @@
 //! UPDATE volumes SET size = :size, fence = :token WHERE id = :id AND fence <= :token
 //! ```
 //!
-//! On MySQL, the single-row `UPDATE` also reports no changed row if the same lock holder writes the
+//! Before a load, run this statement with the value of [`bind_for_load`]. The row must exist:
+//!
+//! ```sql
+//! UPDATE volumes SET fence = :mark WHERE id = :id AND fence < :mark
+//! ```
+//!
+//! On MySQL, the single-row write also reports no changed row if the same lock holder writes the
 //! same values again, unless the connection counts matched rows (`CLIENT_FOUND_ROWS`).
 //! A conditional upsert (`ON DUPLICATE KEY UPDATE`) does not work either. On some connections, it
 //! reports one row whether or not the token was accepted.
@@ -35,8 +43,11 @@
 //! **Never delete** a row of `rm_fence`, or a protected row that stores its own high-water mark.
 //! Without the mark, stale writes are accepted again. Keep the row and flag it as deleted instead.
 
+mod path;
+
 use thiserror::Error;
 
+pub use self::path::{PathStatements, PathStep};
 use super::{HighWaterMark, Refused, is_exclusive};
 
 /// The fencing statements in one SQL dialect.
@@ -62,10 +73,26 @@ pub struct Statements {
     /// For SQLite and PostgreSQL, the parameters are the lock name and the token. For MySQL, they
     /// are the token, the lock name, and the token again.
     pub admit_write: &'static str,
-    /// Selects a lock's high-water mark, to be passed to
-    /// [`HighWaterMark::stored`]. It returns no row if the lock is
-    /// not registered. The parameter is the lock name.
+    /// Raises the high-water mark before a load, and creates the lock's row if necessary. The
+    /// parameters are the lock name and the value of [`bind_for_load`]. Ignore the number of rows.
+    ///
+    /// Commit this statement before you use the data, and preferably before you read it. Run it at
+    /// `READ COMMITTED`, because PostgreSQL fails concurrent updates of a row at stronger levels.
+    pub raise_for_load: &'static str,
+    /// Selects a lock's high-water mark, to be passed to [`HighWaterMark::stored`]. It returns no
+    /// row if the lock is not registered. The parameter is the lock name.
     pub mark: &'static str,
+    /// Creates the table `rm_last_write` if it does not exist. It has no parameters. Only the check
+    /// for stale readers needs this table.
+    pub create_last_write_table: &'static str,
+    /// Records a writer's token, in the transaction in which [`admit_write`](Self::admit_write) has
+    /// accepted it. The parameters are the lock name and the token.
+    pub record_write: &'static str,
+    /// Selects the token for [`LastWrite`](super::LastWrite). It returns no row if no write has
+    /// been recorded. The parameter is the lock name.
+    pub last_write: &'static str,
+    /// The statements for path locks.
+    pub path: PathStatements,
 }
 
 // A new row starts with a high-water mark of 1, which is odd and not above any writer's token. The
@@ -79,7 +106,17 @@ pub const SQLITE: Statements = Statements {
     ) STRICT, WITHOUT ROWID",
     register: "INSERT INTO rm_fence (resource, mark) VALUES (?1, 1) ON CONFLICT DO NOTHING",
     admit_write: "UPDATE rm_fence SET mark = ?2 WHERE resource = ?1 AND mark <= ?2",
+    raise_for_load: "INSERT INTO rm_fence (resource, mark) VALUES (?1, ?2)
+        ON CONFLICT (resource) DO UPDATE SET mark = ?2 WHERE rm_fence.mark < ?2",
     mark: "SELECT mark FROM rm_fence WHERE resource = ?1",
+    create_last_write_table: "CREATE TABLE IF NOT EXISTS rm_last_write (
+        resource BLOB NOT NULL PRIMARY KEY,
+        token INTEGER NOT NULL
+    ) STRICT, WITHOUT ROWID",
+    record_write: "INSERT INTO rm_last_write (resource, token) VALUES (?1, ?2)
+        ON CONFLICT (resource) DO UPDATE SET token = ?2",
+    last_write: "SELECT token FROM rm_last_write WHERE resource = ?1",
+    path: path::SQLITE,
 };
 
 /// The statements for PostgreSQL and compatible databases.
@@ -90,7 +127,17 @@ pub const POSTGRES: Statements = Statements {
     )",
     register: "INSERT INTO rm_fence (resource, mark) VALUES ($1, 1) ON CONFLICT DO NOTHING",
     admit_write: "UPDATE rm_fence SET mark = $2 WHERE resource = $1 AND mark <= $2",
+    raise_for_load: "INSERT INTO rm_fence (resource, mark) VALUES ($1, $2)
+        ON CONFLICT (resource) DO UPDATE SET mark = $2 WHERE rm_fence.mark < $2",
     mark: "SELECT mark FROM rm_fence WHERE resource = $1",
+    create_last_write_table: "CREATE TABLE IF NOT EXISTS rm_last_write (
+        resource BYTEA NOT NULL PRIMARY KEY,
+        token BIGINT NOT NULL
+    )",
+    record_write: "INSERT INTO rm_last_write (resource, token) VALUES ($1, $2)
+        ON CONFLICT (resource) DO UPDATE SET token = $2",
+    last_write: "SELECT token FROM rm_last_write WHERE resource = $1",
+    path: path::POSTGRES,
 };
 
 /// The statements for InnoDB on MySQL 8.0.16 or later, which enforces `CHECK` constraints.
@@ -105,7 +152,17 @@ pub const MYSQL: Statements = Statements {
     ) ENGINE = InnoDB",
     register: "INSERT INTO rm_fence (resource, mark) VALUES (?, 1) ON DUPLICATE KEY UPDATE mark = mark",
     admit_write: "UPDATE rm_fence SET mark = ?, writes = writes + 1 WHERE resource = ? AND mark <= ?",
+    raise_for_load: "INSERT INTO rm_fence (resource, mark) VALUES (?, ?)
+        ON DUPLICATE KEY UPDATE mark = GREATEST(mark, VALUES(mark))",
     mark: "SELECT mark FROM rm_fence WHERE resource = ?",
+    create_last_write_table: "CREATE TABLE IF NOT EXISTS rm_last_write (
+        resource VARBINARY(255) NOT NULL PRIMARY KEY,
+        token BIGINT NOT NULL
+    ) ENGINE = InnoDB",
+    record_write: "INSERT INTO rm_last_write (resource, token) VALUES (?, ?)
+        ON DUPLICATE KEY UPDATE token = VALUES(token)",
+    last_write: "SELECT token FROM rm_last_write WHERE resource = ?",
+    path: path::MYSQL,
 };
 
 /// Converts a writer's token to the signed integer that databases store.
@@ -119,21 +176,10 @@ pub const fn bind(token: u64) -> Result<i64, BindError> {
         return Err(BindError::Refused(Refused::NotExclusive { token }));
     }
 
-    let signed = token.cast_signed();
-    if signed < 0 {
-        return Err(BindError::TooLarge { token });
-    }
-    Ok(signed)
+    signed(token)
 }
 
-/// Converts any guard's token to the mark of [`HighWaterMark::raise_for_load`].
-///
-/// Before you read data that you will cache, run [`Statements::register`], and then
-/// [`Statements::admit_write`] with this value. If no row changes, the mark is already higher, and
-/// you can continue. Commit the transaction before you cache the data.
-///
-/// Run loads at the isolation level `READ COMMITTED`. Concurrent loads update the same row, so at
-/// `REPEATABLE READ` PostgreSQL fails most of them with a serialization error.
+/// Converts any guard's token to the parameter of [`Statements::raise_for_load`].
 ///
 /// # Errors
 ///
@@ -142,7 +188,15 @@ pub const fn bind_for_load(token: u64) -> Result<i64, BindError> {
     bind(HighWaterMark::NONE.raise_for_load(token).highest())
 }
 
-/// The reason why a token cannot be bound in [`Statements::admit_write`].
+const fn signed(token: u64) -> Result<i64, BindError> {
+    let signed = token.cast_signed();
+    if signed < 0 {
+        return Err(BindError::TooLarge { token });
+    }
+    Ok(signed)
+}
+
+/// The reason why a token cannot be bound in a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BindError {

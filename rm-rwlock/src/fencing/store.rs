@@ -7,21 +7,29 @@
 //! another write intervened, retry. You implement [`CompareAndSet`] for your store, and the
 //! functions in this module run the loop. [`asynchronous`] provides the same for async stores.
 //!
-//! A conditional write is retried only if *another* lock holder wrote in between. Such writes are
-//! rare, because the lock excludes all other valid writers. Retries are therefore made without
-//! delay, and the write fails after [`ATTEMPTS_MAX`] attempts.
+//! Use [`fenced_load`] for a read that feeds a write or a cache. Other reads call
+//! [`CompareAndSet::load`] directly. To reject stale readers, keep the writer's token in the value
+//! as a [`LastWrite`](super::LastWrite).
+//!
+//! A conditional write is retried only if *another* holder wrote or raised the mark in between.
+//! That is rare, because the lock excludes all other valid writers, and each token raises the mark
+//! only once. Retries are therefore made without delay, and the write fails after [`ATTEMPTS_MAX`]
+//! attempts.
 //!
 //! For fencing to be correct, the compare-and-set store must not do any of the following:
 //!
 //! * **Reuse a version.** S3's etag is a hash of the content, so the same bytes have the same etag
 //!   even if a mark in the metadata differs. With such a store, keep the mark *inside* the content
 //!   ([`seal`], [`unseal`]). A generation or revision number is safe.
-//! * **Forget the mark.** Deleting the object deletes its mark. Replace the object with an empty
-//!   one instead.
+//! * **Forget the mark.** Deleting the object deletes its mark, also through a lifecycle rule.
+//!   Replace the object with an empty one instead.
 //! * **Lose acknowledged writes,** as can happen when an asynchronous replica is promoted.
 //! * **Retry a conditional write automatically,** as many object store clients do when a response
 //!   is lost. Disable those retries, or implement [`CompareAndSet::is_own_write`]. Otherwise an
 //!   update may be applied twice.
+//!
+//! On S3 and Azure Blob Storage, the condition is `If-Match: <etag>`, or `If-None-Match: *` for the
+//! first write. On Google Cloud Storage, it is `ifGenerationMatch`, with 0 for the first write.
 //!
 //! Large data does not need to be written with compare-and-set. Write it under a unique name that
 //! includes the fencing token, and then conditionally replace a small object that points to it.
@@ -29,7 +37,8 @@
 //! # Examples
 //!
 //! ```
-//! use rm_net::rwlock::fencing::{HighWaterMark, store::{CompareAndSet, Stored, Swap, fenced_get, fenced_put}};
+//! use rm_net::rwlock::fencing::HighWaterMark;
+//! use rm_net::rwlock::fencing::store::{CompareAndSet, Stored, Swap, fenced_load, fenced_put};
 //!
 //! /// One key of a store that counts the writes to it.
 //! #[derive(Default)]
@@ -57,9 +66,10 @@
 //! }
 //!
 //! let mut key = Key::default();
-//! fenced_put(&mut key, 105, &"new".to_string())?;
+//! fenced_put(&mut key, 101, &"old".to_string())?;
+//! assert_eq!(fenced_load(&mut key, 105, String::new())?, "old");
 //! assert!(fenced_put(&mut key, 101, &"late".to_string()).is_err());
-//! assert_eq!(fenced_get(&mut key, 106)?.as_deref(), Some("new"));
+//! fenced_put(&mut key, 105, &"new".to_string())?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
@@ -111,8 +121,9 @@ pub trait CompareAndSet {
     ///
     /// A client that retries automatically may resend a write whose response was lost, and the
     /// retry then conflicts with the original write. With such a client, return
-    /// `stored == written`, and ensure that no two tasks write the same value under one token. The
-    /// default returns `false`, so the update is applied again.
+    /// `stored == written`, and include a unique ID of the write in each value. The mark does not
+    /// identify the writer, because a load also raises it. The default returns `false`, so the
+    /// update is applied again.
     fn is_own_write(&self, stored: &Self::Value, written: &Self::Value) -> bool {
         let _ = (stored, written);
         false
@@ -132,7 +143,7 @@ pub type Loaded<S> = Result<
     reason = "store implementations construct it"
 )]
 pub struct Stored<T, V> {
-    /// The highest fencing token with which the object has been written.
+    /// The object's high-water mark.
     pub mark: HighWaterMark,
     /// The object's content.
     pub value: T,
@@ -173,21 +184,38 @@ pub enum FencedError<E> {
     Store(E),
 }
 
-/// Reads the value, unless a later lock holder has already written. Returns `None` if the object
-/// does not exist. The high-water mark does not change.
+/// Raises the high-water mark and returns the value, for a read that feeds a write or a cache. No
+/// token is rejected, and nothing is written if the mark is already high enough.
+///
+/// If the object does not exist, it is created with the value `empty`, so that it can keep the
+/// mark.
 ///
 /// # Errors
 ///
-/// Returns [`FencedError::Refused`] if a later lock holder has already written, and
-/// [`FencedError::Store`] if the store fails.
-pub fn fenced_get<S: CompareAndSet>(
+/// Returns [`FencedError::Contended`] or [`FencedError::Store`]. It is safe to repeat the call.
+pub fn fenced_load<S: CompareAndSet>(
     store: &mut S,
     token: u64,
-) -> Result<Option<S::Value>, FencedError<S::Error>> {
-    let stored = store.load().map_err(FencedError::Store)?;
-    let mark = mark_of(stored.as_ref());
-    mark.admit_read(token).map_err(FencedError::Refused)?;
-    Ok(stored.map(|stored| stored.value))
+    empty: S::Value,
+) -> Result<S::Value, FencedError<S::Error>> {
+    for _ in 0..ATTEMPTS_MAX {
+        let stored = store.load().map_err(FencedError::Store)?;
+        let stored_mark = mark_of(stored.as_ref());
+        let new_mark = stored_mark.raise_for_load(token);
+
+        // The version check makes the raise fail if a delayed write has changed the value.
+        if new_mark != stored_mark {
+            let version = stored.as_ref().map(|stored| &stored.version);
+            let value = stored.as_ref().map_or(&empty, |stored| &stored.value);
+            let swap = store.replace(version, new_mark, value);
+            if swap.map_err(FencedError::Store)? == Swap::Changed {
+                continue;
+            }
+        }
+        return Ok(stored.map_or(empty, |stored| stored.value));
+    }
+
+    Err(FencedError::Contended)
 }
 
 /// Writes `value` with a writer's token, replacing any value that an earlier lock holder wrote.
@@ -205,9 +233,6 @@ pub fn fenced_put<S: CompareAndSet<Value: Clone>>(
 
 /// Updates the value under a writer's token. `change` receives the current value, or `None` if the
 /// object does not exist. It is called once per attempt, and only its last result is written.
-///
-/// If you read the value and then act on it elsewhere, first raise the high-water mark with a
-/// `change` that returns the value unchanged. After that, the store rejects stale writes.
 ///
 /// # Errors
 ///

@@ -15,8 +15,10 @@ enum Event {
     Jump(u16),
     /// A new epoch begins, because the server restarted or the lock moved to another server.
     NextEpoch,
-    /// An earlier hold, possibly one that was lost long ago, accesses the store.
+    /// An earlier hold, possibly one that was lost long ago, writes or reads.
     Use(usize),
+    /// An earlier hold reads for a write or a cache.
+    Load(usize),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,14 +35,17 @@ fn event() -> impl Strategy<Value = Event> {
         1 => any::<u16>().prop_map(Event::Jump),
         1 => Just(Event::NextEpoch),
         6 => any::<usize>().prop_map(Event::Use),
+        2 => any::<usize>().prop_map(Event::Load),
     ]
 }
 
-/// Runs a history, and checks that an access is accepted if and only if no later hold has written.
+/// Runs a history. Checks that a write is accepted if and only if no later hold has written or
+/// loaded, and a read if and only if no later hold has written.
 fn run(events: &[Event]) -> Result<(), TestCaseError> {
     let mut clock = 3_600_000_u64 << 32;
     let mut holds: Vec<(Kind, u64)> = Vec::new();
-    let (mut mark, mut last_writer) = (HighWaterMark::NONE, 0);
+    let (mut mark, mut last_raiser) = (HighWaterMark::NONE, 0);
+    let (mut last_write, mut last_writer) = (LastWrite::default(), 0);
     for event in events {
         match *event {
             Event::Begin(kind) => {
@@ -52,20 +57,27 @@ fn run(events: &[Event]) -> Result<(), TestCaseError> {
             }
             Event::Jump(by) => clock += 2 * u64::from(by),
             Event::NextEpoch => clock = ((clock >> 32) + 1) << 32,
-            Event::Use(_) if holds.is_empty() => {}
+            Event::Use(_) | Event::Load(_) if holds.is_empty() => {}
+            Event::Load(who) => {
+                let who = who % holds.len();
+                mark = mark.raise_for_load(holds[who].1);
+                last_raiser = last_raiser.max(who);
+            }
             Event::Use(who) => {
                 let who = who % holds.len();
                 let (kind, token) = holds[who];
-                let in_time = who >= last_writer;
                 if kind == Kind::Write {
                     let admitted = mark.admit_write(token);
+                    let in_time = who >= last_raiser;
                     prop_assert_eq!(admitted.is_ok(), in_time, "writer {} of {:?}", who, holds);
                     if let Ok(raised) = admitted {
                         prop_assert!(raised >= mark);
-                        (mark, last_writer) = (raised, who);
+                        (mark, last_raiser) = (raised, who);
+                        (last_write, last_writer) = (LastWrite(token), who);
                     }
                 } else {
-                    let admitted = mark.admit_read(token);
+                    let admitted = last_write.check_read(token);
+                    let in_time = who >= last_writer;
                     prop_assert_eq!(admitted.is_ok(), in_time, "reader {} of {:?}", who, holds);
                 }
             }
@@ -86,7 +98,7 @@ proptest! {
         let writer = writer | 1;
 
         let raised = HighWaterMark::stored(old.raise_for_load(load).highest()).expect("odd");
-        prop_assert_eq!(raised.admit_write(writer).is_ok(), old.admits(writer) && writer >= load);
+        prop_assert_eq!(raised.admit_write(writer).is_ok(), writer >= old.highest().max(load));
     }
 
     #[test]

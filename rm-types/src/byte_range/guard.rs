@@ -281,8 +281,8 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
     /// The token is never zero, and is higher than the token of every conflicting hold that ended
     /// before this one began. It is odd if the guard holds any byte for writing.
     ///
-    /// Pass the token to the store that the lock protects. For each byte, the store keeps the
-    /// highest *odd* token that it has seen, and rejects lower tokens.
+    /// Pass the token to the store that the lock protects. The store applies the rule of
+    /// `rm_net::rwlock::fencing`, with a high-water mark for each byte.
     #[must_use]
     pub const fn fence(&self) -> u64 {
         self.held.fence()

@@ -5,7 +5,7 @@
 //!
 //! - A handler acquires the lock with a timeout. If that fails, it responds with 503 and
 //!   `Retry-After`, and names the current holder.
-//! - Every access passes the fencing token to the store, which rejects stale tokens.
+//! - A handler that writes passes its fencing token to the store, starting with its first read.
 //! - If the lock is lost while a handler is working, the handler stops. Its response states that
 //!   the outcome is unknown.
 //! - If an HTTP client disconnects, the handler's future is dropped, which cancels the lock request
@@ -70,12 +70,13 @@ async fn size(State(service): State<Service>, Path(name): Path<String>) -> Resul
         reader = named(reader, lock.try_read().label("GET size")).await;
     }
     let reader = reader?;
-    let size = service.store.size(&name, reader.fence())?;
+    let size = service.store.size(&name);
+    reader.release().await.map_err(Failure::Lost)?;
     Ok(format!("{size}\n"))
 }
 
 /// Increases the size of a volume by one. This is a read-modify-write operation, so the store must
-/// record the token before the read.
+/// raise its mark before the read.
 async fn grow(State(service): State<Service>, Path(name): Path<String>) -> Result<String, Failure> {
     let lock = service.locks.rw_lock(format!("volumes/{name}"));
     let mut writer = lock.write().timeout(WAIT).label("POST grow").await;
@@ -84,7 +85,7 @@ async fn grow(State(service): State<Service>, Path(name): Path<String>) -> Resul
     }
     let writer = writer?;
     let work = async {
-        let size = service.store.open(&name, writer.fence())?;
+        let size = service.store.load(&name, writer.fence());
         service.store.work(&name).await;
         service.store.resize(&name, writer.fence(), size + 1)?;
         Ok(format!("{}\n", size + 1))
@@ -167,18 +168,15 @@ struct Store {
 }
 
 impl Store {
-    fn size(&self, name: &str, token: u64) -> Result<u64, Refused> {
-        self.with(name, |mark, size| {
-            mark.admit_read(token)?;
-            Ok(*size)
-        })
+    fn size(&self, name: &str) -> u64 {
+        self.with(name, |_, size| *size)
     }
 
-    /// Returns the volume's size to a writer, and rejects tokens below `token` from now on.
-    fn open(&self, name: &str, token: u64) -> Result<u64, Refused> {
+    /// Returns the volume's size to a writer, and rejects earlier holders' writes from now on.
+    fn load(&self, name: &str, token: u64) -> u64 {
         self.with(name, |mark, size| {
-            *mark = mark.admit_write(token)?;
-            Ok(*size)
+            *mark = mark.raise_for_load(token);
+            *size
         })
     }
 

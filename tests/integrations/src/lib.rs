@@ -10,6 +10,11 @@ struct Tower;
 #[doc = include_str!("../../../rm-rwlock/src/fencing/sql_example.md")]
 struct Sql;
 
+/// The example of fencing path locks in SQL, using SQLite.
+#[cfg(doctest)]
+#[doc = include_str!("../../../rm-rwlock/src/fencing/sql/path_example.md")]
+struct SqlPaths;
+
 /// The observability guide.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/observability.md")]

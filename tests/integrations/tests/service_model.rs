@@ -17,7 +17,7 @@ use self::tickers::Verdict as _;
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// The database. Both methods reject a token that is lower than an earlier one.
+/// The database. `save` rejects a token that is lower than one that either method has seen.
 trait Store: Clone + Send + Sync + 'static {
     fn load(&self, token: u64) -> impl Future<Output = Outcome<u32>> + Send;
     fn save(&self, token: u64, count: u32) -> impl Future<Output = Outcome<()>> + Send;
@@ -49,6 +49,11 @@ struct Row {
 }
 
 impl Row {
+    fn load(&mut self, token: u64) -> u32 {
+        self.token = self.token.max(token);
+        self.count
+    }
+
     fn admit(&mut self, token: u64) -> Result<&mut u32, &'static str> {
         if token < self.token {
             return Err("the token is stale");
@@ -61,7 +66,7 @@ impl Row {
 impl Store for Shared<Row> {
     #[track_caller]
     fn load(&self, token: u64) -> impl Future<Output = Outcome<u32>> + Send {
-        self.send_update(move |row| Ok(*row.admit(token)?))
+        self.send_update(move |row| Ok(row.load(token)))
     }
 
     #[track_caller]

@@ -53,6 +53,11 @@ async fn increment_locked(node: Node, row: Shared<Row>) -> Outcome {
 }
 
 impl Row {
+    fn load(&mut self, token: u64) -> u32 {
+        self.token = self.token.max(token);
+        self.count
+    }
+
     fn admit(&mut self, token: u64) -> Result<&mut u32, &'static str> {
         if token < self.token {
             return Err("the token is stale");
@@ -64,7 +69,7 @@ impl Row {
 
 async fn increment_fenced(node: Node, row: Shared<Row>) -> Outcome {
     let writer = node.rw_lock("count").write_owned().await?;
-    let count = row.update(|row| row.admit(writer.fence()).copied())?;
+    let count = row.update(|row| row.load(writer.fence()));
     row.update(|row| row.admit(writer.fence()).map(|stored| *stored = count + 1))?;
     Ok(())
 }

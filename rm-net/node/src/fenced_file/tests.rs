@@ -4,11 +4,12 @@ use tempfile::TempDir;
 
 use super::*;
 
-const STEPS: [WriteStep; 5] = [
+const STEPS: [WriteStep; 6] = [
     WriteStep::Admitted,
     WriteStep::ContentStaged,
     WriteStep::MarkStaged,
     WriteStep::MarkRaised,
+    WriteStep::WriteRecorded,
     WriteStep::Replaced,
 ];
 
@@ -21,7 +22,7 @@ fn file() -> (TempDir, FencedFile) {
 /// Runs a write that stops right after step `last`, as if its process had been killed.
 fn die_after(file: &FencedFile, last: WriteStep, token: u64, content: &[u8]) {
     let mut died = false;
-    let killed = file.replace(token, Some(content), &mut |step| {
+    let killed = file.replace(token, content, &mut |step| {
         if step != last {
             return Ok(());
         }
@@ -94,6 +95,52 @@ fn raised_mark_rejects_older_tokens_before_first_write() {
 }
 
 #[test]
+fn raised_mark_rejects_no_concurrent_reader() {
+    let (_dir, file) = file();
+    file.write(101, b"old").expect("admitted");
+    for token in [103, 104, 102] {
+        file.raise_mark(token).expect("never rejected");
+    }
+
+    assert_eq!(file.mark().expect("sound").highest(), 105);
+    assert_eq!(file.read(102).expect("valid").as_deref(), Some(&b"old"[..]));
+}
+
+#[test]
+fn mark_without_a_last_write_rejects_only_writers() {
+    let (_dir, file) = file();
+    fs::write(&file.content, "old").expect("written");
+    fs::write(&file.mark, "105\n").expect("written");
+
+    file.write(103, b"late").expect_err("late");
+    assert_eq!(file.read(104).expect("valid").as_deref(), Some(&b"old"[..]));
+}
+
+#[test]
+fn concurrent_readers_all_raise_the_mark() {
+    let (_dir, file) = file();
+    thread::scope(|scope| {
+        for token in [102, 104, 106, 108] {
+            let file = &file;
+            let timeout = Duration::from_secs(600);
+            scope.spawn(move || file.raise_mark_within(token, timeout).expect("raised"));
+        }
+    });
+    assert_eq!(file.mark().expect("sound").highest(), 109);
+}
+
+#[test]
+fn raise_is_busy_during_a_write_unless_the_mark_is_high_enough() {
+    let (_dir, file) = file();
+    file.write(105, b"old").expect("admitted");
+    let _locked = file.lock().expect("free");
+
+    let raise = |token| file.raise_mark_within(token, Duration::ZERO);
+    assert!(matches!(raise(106), Err(FencedFileError::Busy { .. })));
+    raise(104).expect("nothing to raise");
+}
+
+#[test]
 fn crash_at_any_step_leaves_content_intact_and_covered_by_mark() {
     for last in STEPS {
         let (_dir, file) = file();
@@ -157,7 +204,7 @@ fn crash_before_mark_is_raised_leaves_older_token_valid() {
 fn no_other_writer_runs_between_steps() {
     let (_dir, file) = file();
     let mut steps = Vec::new();
-    let write = file.replace(105, Some(b"new"), &mut |step| {
+    let write = file.replace(105, b"new", &mut |step| {
         let other = file.write(107, b"other");
         assert!(
             matches!(other, Err(FencedFileError::Busy { .. })),
@@ -175,11 +222,11 @@ fn no_other_writer_runs_between_steps() {
 fn concurrent_reader_sees_complete_content_covered_by_its_token() {
     let (_dir, file) = file();
     file.write(101, b"old").expect("admitted");
-    let write = file.replace(105, Some(b"new"), &mut |step| {
+    let write = file.replace(105, b"new", &mut |step| {
         match file.read(102) {
             Ok(read) => assert_eq!(read.as_deref(), Some(&b"old"[..]), "{step:?}"),
             Err(FencedFileError::Refused { .. }) => {
-                assert!([WriteStep::MarkRaised, WriteStep::Replaced].contains(&step));
+                assert!([WriteStep::WriteRecorded, WriteStep::Replaced].contains(&step));
             }
             Err(error) => panic!("{step:?}: {error}"),
         }
@@ -238,7 +285,7 @@ fn retry_rewrites_unchanged_mark() {
     let (_dir, file) = file();
     die_after(&file, WriteStep::MarkRaised, 105, b"failed");
     let mut steps = Vec::new();
-    let retry = file.replace(105, Some(b"again"), &mut |step| {
+    let retry = file.replace(105, b"again", &mut |step| {
         steps.push(step);
         Ok(())
     });

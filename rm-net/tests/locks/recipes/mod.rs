@@ -22,7 +22,7 @@ use rm_core::command::{Action, Command, Force};
 use rm_core::id::{GroupId, ResourceKey};
 use rm_core::resource::ResourceType as _;
 use rm_net::rwlock::RwLockType;
-use rm_net::rwlock::fencing::HighWaterMark;
+use rm_net::rwlock::fencing::{HighWaterMark, LastWrite};
 use rm_net::{Client, Operator};
 use rm_test_support::net::{Cluster, text, within};
 
@@ -127,6 +127,27 @@ async fn group_must_write_with_the_outer_token() {
     let successor = within("the handover", theirs.write()).await;
     assert_eq!(resize(&successor.expect("free"), &mut storage), Ok(()));
     assert!(resize(&outer, &mut storage).is_err());
+}
+
+#[tokio::test]
+async fn load_under_an_upgradable_guard_rejects_a_delayed_write_but_no_valid_reader() {
+    let cluster = Cluster::start().await;
+    let (ann, ben) = (cluster.client("ann").await, cluster.client("ben").await);
+    let (ours, theirs) = (ann.rw_lock("x"), ben.rw_lock("x"));
+    let writer = ours.write().await.expect("free");
+    let (delayed, reader) = (writer.fence(), writer.downgrade());
+    let mark = HighWaterMark::NONE.admit_write(delayed).expect("the first");
+
+    let compaction = within("the grant", theirs.upgradable_read()).await;
+    let compaction = compaction.expect("compatible");
+    let mark = mark.raise_for_load(compaction.fence());
+    assert!(mark.admit_write(delayed).is_err());
+    assert!(reader.fence() < mark.highest());
+    assert_eq!(LastWrite(delayed).check_read(reader.fence()), Ok(()));
+
+    drop(reader);
+    let writer = within("the upgrade", compaction.upgrade().or_release()).await;
+    assert!(mark.admit_write(writer.expect("granted").fence()).is_ok());
 }
 
 #[tokio::test]

@@ -46,8 +46,9 @@ pub trait CompareAndSet {
     ///
     /// A client that retries automatically may resend a write whose response was lost, and the
     /// retry then conflicts with the original write. With such a client, return
-    /// `stored == written`, and ensure that no two tasks write the same value under one token. The
-    /// default returns `false`, so the update is applied again.
+    /// `stored == written`, and include a unique ID of the write in each value. The mark does not
+    /// identify the writer, because a load also raises it. The default returns `false`, so the
+    /// update is applied again.
     fn is_own_write(&self, stored: &Self::Value, written: &Self::Value) -> bool {
         let _ = (stored, written);
         false
@@ -60,21 +61,38 @@ pub type Loaded<S> = Result<
     <S as CompareAndSet>::Error,
 >;
 
-/// Reads the value, unless a later lock holder has already written. Returns `None` if the object
-/// does not exist. The high-water mark does not change.
+/// Raises the high-water mark and returns the value, for a read that feeds a write or a cache. No
+/// token is rejected, and nothing is written if the mark is already high enough.
+///
+/// If the object does not exist, it is created with the value `empty`, so that it can keep the
+/// mark.
 ///
 /// # Errors
 ///
-/// Returns [`FencedError::Refused`] if a later lock holder has already written, and
-/// [`FencedError::Store`] if the store fails.
-pub async fn fenced_get<S: CompareAndSet>(
+/// Returns [`FencedError::Contended`] or [`FencedError::Store`]. It is safe to repeat the call.
+pub async fn fenced_load<S: CompareAndSet>(
     store: &mut S,
     token: u64,
-) -> Result<Option<S::Value>, FencedError<S::Error>> {
-    let stored = store.load().await.map_err(FencedError::Store)?;
-    let mark = mark_of(stored.as_ref());
-    mark.admit_read(token).map_err(FencedError::Refused)?;
-    Ok(stored.map(|stored| stored.value))
+    empty: S::Value,
+) -> Result<S::Value, FencedError<S::Error>> {
+    for _ in 0..ATTEMPTS_MAX {
+        let stored = store.load().await.map_err(FencedError::Store)?;
+        let stored_mark = mark_of(stored.as_ref());
+        let new_mark = stored_mark.raise_for_load(token);
+
+        // The version check makes the raise fail if a delayed write has changed the value.
+        if new_mark != stored_mark {
+            let version = stored.as_ref().map(|stored| &stored.version);
+            let value = stored.as_ref().map_or(&empty, |stored| &stored.value);
+            let swap = store.replace(version, new_mark, value).await;
+            if swap.map_err(FencedError::Store)? == Swap::Changed {
+                continue;
+            }
+        }
+        return Ok(stored.map_or(empty, |stored| stored.value));
+    }
+
+    Err(FencedError::Contended)
 }
 
 /// Writes `value` with a writer's token, replacing any value that an earlier lock holder wrote.
@@ -92,9 +110,6 @@ pub async fn fenced_put<S: CompareAndSet<Value: Clone>>(
 
 /// Updates the value under a writer's token. `change` receives the current value, or `None` if the
 /// object does not exist. It is called once per attempt, and only its last result is written.
-///
-/// If you read the value and then act on it elsewhere, first raise the high-water mark with a
-/// `change` that returns the value unchanged. After that, the store rejects stale writes.
 ///
 /// # Errors
 ///

@@ -3,7 +3,7 @@
 
 use core::convert::Infallible;
 use core::future::{self, Future};
-use core::pin::Pin;
+use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
 use std::cell::Cell;
 use std::sync::{Arc, Mutex};
@@ -219,16 +219,49 @@ fn stale_writer_is_rejected_and_changes_nothing() {
 }
 
 #[test]
-fn reads_do_not_raise_the_mark_and_stale_reads_are_rejected() {
+fn load_rejects_no_token_and_writes_only_to_raise_the_mark() {
     let mut key = Key::default();
-    assert_eq!(fenced_get(&mut key, 12), Ok(None));
     fenced_put(&mut key, 13, &1).expect("first");
-    assert_eq!(fenced_get(&mut key, 20), Ok(Some(1)));
-    assert_eq!(fenced_get(&mut key, 14), Ok(Some(1)), "a concurrent reader");
-    assert!(matches!(
-        fenced_get(&mut key, 12),
-        Err(FencedError::Refused(Refused::Late { .. }))
-    ));
+    for token in [20, 20, 21, 14, 12] {
+        assert_eq!(fenced_load(&mut key, token, 0), Ok(1), "{token}");
+    }
+    assert_eq!(key.written(), [1, 1]);
+}
+
+#[test]
+fn load_of_a_missing_object_rejects_a_delayed_first_write() {
+    let mut key = Key::default();
+    assert_eq!(fenced_load(&mut key, 12, 0), Ok(0));
+    assert!(fenced_put(&mut key, 11, &1).is_err());
+    assert_eq!(fenced_put(&mut key, 13, &2), Ok(()));
+}
+
+#[test]
+fn in_every_interleaving_a_load_sees_a_delayed_write_or_rejects_it() {
+    let mut outcomes = [0; 2];
+    for schedule in 0..1 << 6 {
+        let key = Key::default();
+        let (mut writer, mut reader) = (key.clone(), key.clone());
+        let mut write = pin!(asynchronous::fenced_put(&mut writer, 11, &1));
+        let mut load = pin!(asynchronous::fenced_load(&mut reader, 12, 0));
+
+        let mut cx = Context::from_waker(Waker::noop());
+        let (mut written, mut loaded) = (Poll::Pending, Poll::Pending);
+        let turns = (0..6).map(|step| schedule >> step & 1 == 0);
+        for is_writer in turns.chain([true, false].repeat(8)) {
+            if is_writer && written.is_pending() {
+                written = write.as_mut().poll(&mut cx);
+            } else if !is_writer && loaded.is_pending() {
+                loaded = load.as_mut().poll(&mut cx);
+            }
+        }
+
+        let value = u64::from(written == Poll::Ready(Ok(())));
+        assert_eq!(loaded, Poll::Ready(Ok(value)), "schedule {schedule}");
+        assert_eq!(key.now().expect("created").value, value);
+        outcomes[usize::from(value == 1)] += 1;
+    }
+    assert!(!outcomes.contains(&0), "both outcomes occur");
 }
 
 #[test]
@@ -246,9 +279,8 @@ fn read_token_cannot_write() {
 fn raising_the_mark_rejects_stale_writes() {
     let mut key = Key::default();
     fenced_put(&mut key, 11, &1).expect("first");
-    fenced_update(&mut key, 13, |value| *value.expect("there")).expect("raised");
+    assert_eq!(fenced_load(&mut key, 13, 0), Ok(1));
     assert!(fenced_put(&mut key, 11, &2).is_err());
-    assert_eq!(fenced_get(&mut key, 13), Ok(Some(1)));
 }
 
 /// A key that simulates contention. Each of the first `rivals` writes is preceded by a competing
@@ -315,7 +347,7 @@ fn retried_update_sees_the_intervening_write() {
 #[test]
 fn futures_are_send() {
     fn is_send(_: &impl Send) {}
-    is_send(&asynchronous::fenced_get(&mut Key::default(), 11));
+    is_send(&asynchronous::fenced_load(&mut Key::default(), 11, 0));
     is_send(&asynchronous::fenced_put(&mut Key::default(), 11, &1));
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use rm_rwlock::RwLock;
 use rm_rwlock::doc::{block_on, domain};
 use rm_rwlock::fencing::sql::{BindError, MYSQL, SQLITE, bind, bind_for_load};
-use rm_rwlock::fencing::{HighWaterMark, Refused};
-use rusqlite::{Connection, ErrorCode, TransactionBehavior, params};
+use rm_rwlock::fencing::{HighWaterMark, LastWrite, Refused};
+use rusqlite::{Connection, ErrorCode, OptionalExtension as _, params};
 use tempfile::TempDir;
 
 const LOCK: &[u8] = b"volumes/42";
@@ -44,7 +44,9 @@ impl Database {
         let tables = "CREATE TABLE volumes (id INTEGER PRIMARY KEY, size INTEGER NOT NULL);
                       INSERT INTO volumes VALUES (42, 0)";
         first.execute_batch(tables).expect("made");
-        first.execute(SQLITE.create_table, []).expect("made");
+        for table in [SQLITE.create_table, SQLITE.create_last_write_table] {
+            first.execute(table, []).expect("made");
+        }
         first.execute(SQLITE.register, params![LOCK]).expect("made");
         Self { dir, first }
     }
@@ -64,7 +66,23 @@ impl Database {
     }
 
     fn mark(&self) -> HighWaterMark {
-        mark(&self.first)
+        let found = self.first.query_row(SQLITE.mark, [LOCK], |row| row.get(0));
+        HighWaterMark::stored(found.expect("registered")).expect("odd")
+    }
+
+    fn raise_for_load(&self, token: u64) {
+        let mark = bind_for_load(token).expect("small");
+        let raised = self
+            .first
+            .execute(SQLITE.raise_for_load, params![LOCK, mark]);
+        raised.expect("a valid mark");
+    }
+
+    fn last_write(&self) -> LastWrite {
+        let found = self
+            .first
+            .query_row(SQLITE.last_write, [LOCK], |row| row.get(0));
+        LastWrite(found.optional().expect("a query").unwrap_or(0))
     }
 }
 
@@ -76,11 +94,6 @@ fn connect(dir: &TempDir) -> Connection {
     // These tests do not need durability across power loss.
     db.pragma_update(None, "synchronous", "OFF").expect("set");
     db
-}
-
-fn mark(db: &Connection) -> HighWaterMark {
-    let found = db.query_row(SQLITE.mark, params![LOCK], |row| row.get(0));
-    HighWaterMark::stored(found.expect("registered")).expect("odd")
 }
 
 /// A process that believes it holds the lock. It writes its own token as the volume's size.
@@ -238,30 +251,10 @@ fn high_water_mark_rises_only_on_commit() {
 }
 
 #[test]
-fn readers_do_not_raise_the_mark() {
-    let mut database = Database::new();
-    assert_eq!(database.holder(103).write(), Ran::Done);
-    // Two concurrent readers are both valid, although a new epoch began between their grants.
-    for reader in [(2 << 32) + 8, 104] {
-        let behavior = TransactionBehavior::Deferred;
-        let snapshot = database
-            .first
-            .transaction_with_behavior(behavior)
-            .expect("begun");
-        assert_eq!(mark(&snapshot).admit_read(reader), Ok(()));
-    }
-    assert_eq!(database.mark().highest(), 103);
-}
-
-#[test]
-fn a_load_for_a_cache_rejects_only_earlier_writers() {
+fn a_load_rejects_only_earlier_writers() {
     let database = Database::new();
     for reader in [104, 102] {
-        let mark = bind_for_load(reader).expect("small");
-        let raised = database
-            .first
-            .execute(SQLITE.admit_write, params![LOCK, mark]);
-        raised.expect("a valid mark");
+        database.raise_for_load(reader);
     }
 
     assert_eq!(database.holder(103).write(), Ran::Refused);
@@ -269,17 +262,29 @@ fn a_load_for_a_cache_rejects_only_earlier_writers() {
 }
 
 #[test]
-fn a_late_reader_is_refused() {
+fn a_load_registers_the_lock() {
     let database = Database::new();
-    assert_eq!(database.holder(105).write(), Ran::Done);
-    let refused = database.mark().admit_read(104);
-    assert_eq!(
-        refused,
-        Err(Refused::Late {
-            token: 104,
-            mark: 105
-        })
-    );
+    let emptied = database.first.execute("DELETE FROM rm_fence", []);
+    emptied.expect("deleted");
+
+    database.raise_for_load(104);
+    assert_eq!(database.mark().highest(), 105);
+}
+
+#[test]
+fn only_a_recorded_write_rejects_a_reader() {
+    let database = Database::new();
+    database.raise_for_load(103);
+    assert_eq!(database.last_write().check_read(102), Ok(()));
+
+    for token in [103, 105] {
+        let recorded = database
+            .first
+            .execute(SQLITE.record_write, params![LOCK, token]);
+        recorded.expect("a valid statement");
+    }
+    assert!(database.last_write().check_read(104).is_err());
+    assert_eq!(database.last_write().check_read(106), Ok(()));
 }
 
 #[test]
@@ -348,5 +353,8 @@ fn mysql_statements_take_the_documented_parameters() {
     let questions = |statement: &str| statement.matches('?').count();
     assert_eq!(questions(MYSQL.register), 1);
     assert_eq!(questions(MYSQL.admit_write), 3);
+    assert_eq!(questions(MYSQL.raise_for_load), 2);
     assert_eq!(questions(MYSQL.mark), 1);
+    assert_eq!(questions(MYSQL.record_write), 2);
+    assert_eq!(questions(MYSQL.last_write), 1);
 }

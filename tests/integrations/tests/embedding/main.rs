@@ -6,5 +6,6 @@
 mod examples;
 mod fencing;
 mod fencing_sql;
+mod fencing_sql_paths;
 mod services;
 mod tower;
