@@ -4,6 +4,7 @@
 
 mod bank;
 mod budget;
+mod fencing;
 mod lock_type;
 // In this target, each model that fails runs again with unrelated tickers.
 #[path = "../models/main.rs"]
