@@ -14,7 +14,7 @@ use super::{ModeArgs, OnLost};
 #[command(
     args_override_self = true,
     after_help = LOCK_HELP,
-    override_usage = "rmctl lock [OPTIONS] <NAME>... -- <CMD>...\n       rmctl lock [OPTIONS] <NAME>... -c <TEXT>\n       rmctl lock [OPTIONS] --file <FD>"
+    override_usage = "rmctl lock [OPTIONS] <NAME>... -- <CMD>...\n       rmctl lock [OPTIONS] <NAME> -c <TEXT>\n       rmctl lock [OPTIONS] --file <FD>"
 )]
 pub(crate) struct LockArgs {
     #[command(flatten)]
@@ -44,7 +44,8 @@ pub(crate) struct LockArgs {
     /// What to do with the command when the lock is lost
     #[arg(long, value_enum, default_value_t = OnLost::Kill)]
     pub(crate) on_lost: OnLost,
-    /// Run TEXT with $SHELL, or with /bin/sh if SHELL is not set
+    /// Run TEXT with $SHELL, or with /bin/sh if SHELL is not set. With several names, put -- before
+    /// -c
     #[arg(
         short = 'c',
         long = "command",

@@ -3,7 +3,8 @@
 //! ```text
 //! NAME.. -- CMD..        runs the command directly
 //! -- NAME.. -- CMD..     the same, for names that begin with a dash
-//! NAME.. -c TEXT         runs the text in a shell; `-c` may also follow `--`
+//! NAME -c TEXT           runs the text in a shell
+//! NAME.. -- -c TEXT      the same, for any number of names
 //! ```
 
 use std::ffi::{OsStr, OsString};
@@ -37,8 +38,8 @@ impl LockTarget {
     ///
     /// # Errors
     ///
-    /// Fails if the names or the command are missing, or if the names do not fit in one environment
-    /// variable.
+    /// Fails if the names or the command are missing, if `-c` follows several names, or if the
+    /// names do not fit in one environment variable.
     pub(crate) fn of(args: &LockArgs, shell: Option<&OsStr>) -> Result<Self, Failure> {
         let (mut names, mut command) = (args.names.clone(), args.command.clone());
         if names.is_empty()
@@ -54,6 +55,14 @@ impl LockTarget {
             .hint("use: rmctl lock NAME -- COMMAND; if the name begins with a dash: rmctl lock -- \
              NAME -- COMMAND"));
         }
+
+        // In `job su nobody -c TEXT`, the words after the first are a command that lacks its `--`.
+        if args.text.is_some() && names.len() > 1 {
+            let hint = "put -- before a command that has its own -c: rmctl lock NAME -- COMMAND; \
+                        for several locks, use: rmctl lock NAME NAME -- -c TEXT";
+            return Err(Failure::new(Exit::USAGE, "-c accepts only one lock name").hint(hint));
+        }
+
         let text = args.text.clone().or_else(|| match &command[..] {
             [flag, text] if flag == "-c" => Some(text.clone()),
             _ => None,
@@ -154,6 +163,22 @@ mod tests {
         assert_eq!(
             target(&["--nb", "-e", "-o", "-F", "job", "--command", "exit 0"]),
             shell
+        );
+    }
+
+    #[test]
+    fn command_text_after_several_names_needs_a_separator() {
+        for args in [
+            &["job", "su", "nobody", "-c", "id"][..],
+            &["--file", "job", "su", "nobody", "--command=id"],
+            &["sh", "sh", "-c", "id"],
+            &["job", "-c", "id", "argument"],
+        ] {
+            assert_eq!(target(args), Err(Exit::USAGE), "{args:?}");
+        }
+        assert_eq!(
+            target(&["a", "b", "--", "-c", "id"]),
+            expected(&["a", "b"], &["/bin/zsh", "-c", "id"])
         );
     }
 
