@@ -34,6 +34,6 @@ for node in $NODES; do
         *) set -- "$@" "$node:volumes/$volume=$size" ;;
     esac
 done
-rmctl txn put --fenced --label "$action $volume" "$@"
+rmctl txn put --label "$action $volume" "$@"
 
 phase 'clean up'

@@ -140,8 +140,8 @@ The command receives these environment variables:
             --permits, use
   RM_FENCE  the fencing token; pass it to your storage, which must reject lower
             tokens
-  RM_HOLDS  the locks of this and all enclosing calls, for
-            'rmctl txn put --fenced'
+  RM_HOLDS  the locks of this and all enclosing calls, which fence
+            'rmctl txn put'
 With several locks, RM_LOCK and RM_FENCE have one line per lock, both sorted by
 lock name.
 

@@ -67,7 +67,7 @@ pub(crate) struct PutArgs {
     /// Decode \xNN, \n, \r, \t and \\ in keys and values
     #[arg(long)]
     pub(crate) escaped: bool,
-    /// Commit only while every enclosing 'rmctl lock' and 'rmctl op run' holds its locks
+    /// Fail unless an exclusive lock fences the transaction
     #[arg(long)]
     pub(crate) fenced: bool,
     /// Fail immediately if another transaction has locked one of the objects
@@ -175,6 +175,10 @@ const PUT_HELP: &str = "\
 Examples:
   rmctl txn put n1:accounts/ann=70 n2:accounts/ben=130 --if n1:accounts/ann@12
   number=$(rmctl txn put --add n1:orders/last=1)
+
+Under an exclusive lock of 'rmctl lock' or 'rmctl op run', the transaction is
+fenced: it commits only while all enclosing calls hold their locks. Unset
+RM_HOLDS for an unfenced write.
 
 In NODE:KEY=VALUE and --file, the key ends at the first '='. Use --set for a key
 that may contain '='. With --escaped, write \\x3d for a '=' in a key and \\x00

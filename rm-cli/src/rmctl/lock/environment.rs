@@ -11,7 +11,7 @@
 //! An empty field is written as `-`. Names and endpoints are [escaped](crate::io::escape).
 //!
 //! Calls with `--file` have no line. If the list exceeds [`HOLDS_BYTES_MAX`], the variable starts
-//! with `overflow` and `--fenced` is rejected. If a script sets `RM_LOCK` and `RM_FENCE` to other
+//! with `overflow` and `rmctl txn put` fails. If a script sets `RM_LOCK` and `RM_FENCE` to other
 //! locks, those locks fence the transaction too.
 
 use std::env;
@@ -58,7 +58,8 @@ impl CallHolds {
         let text = env::var_os(HOLDS).unwrap_or_default();
         if text.as_bytes().starts_with(OVERFLOW.as_bytes()) {
             let error = "the enclosing calls hold more locks than RM_HOLDS can list";
-            return Err(Failure::new(Exit::USAGE, error).hint("use fewer locks or shorter names"));
+            let hint = "use fewer locks or shorter names, or unset RM_HOLDS for an unfenced write";
+            return Err(Failure::new(Exit::USAGE, error).hint(hint));
         }
         let calls = text
             .to_str()

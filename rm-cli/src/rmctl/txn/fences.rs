@@ -8,6 +8,7 @@ use rm_node::Client;
 use rm_node::internal::host_name;
 use rm_node::internal::objects::{confirm_holds, hold_of_unknown_origin};
 use rm_node::objects::{CommitError, Hold};
+use rm_txn::is_writer;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::io::exit::{Exit, Failure};
@@ -27,6 +28,14 @@ pub(crate) struct InheritedFences {
 }
 
 impl InheritedFences {
+    /// Returns `true` if `RM_HOLDS` lists an exclusive hold. Fails if the list cannot be read,
+    /// because it may contain one.
+    pub(crate) fn has_exclusive_hold() -> Result<bool, Failure> {
+        let calls = CallHolds::inherited()?;
+        let mut locks = calls.iter().flat_map(|call| &call.locks);
+        Ok(locks.any(|(_, token)| is_writer(*token)))
+    }
+
     /// Reads the held locks from the environment and connects to the lock services that issued
     /// them.
     ///
@@ -41,7 +50,7 @@ impl InheritedFences {
         if held.is_empty() && manual.is_empty() {
             let error = "no fencing token: neither RM_HOLDS nor RM_LOCK and RM_FENCE are set";
             return Err(Failure::new(Exit::USAGE, error).hint(
-                "run the command under a lock, as in 'rmctl lock NAME -- rmctl txn put --fenced ..'; \
+                "run the command under a lock, as in 'rmctl lock NAME -- rmctl txn put ..'; \
                  a lock with --file or --mode nl has no token",
             ));
         }

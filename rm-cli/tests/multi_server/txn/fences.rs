@@ -1,4 +1,4 @@
-//! Tests of `--fenced` under nested locks, of `--add`, and of the commands that manage the highest
+//! Tests of fencing under nested locks, of `--add`, and of the commands that manage the highest
 //! fencing token seen for each lock.
 
 use std::ffi::OsStr;
@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 
 use super::{ObjectServers, failed, ok};
 
-/// Runs `put --fenced` under two nested locks, `outer` (from the server `locks`) and `inner`.
+/// Runs `txn put` under two nested locks, `outer` (from the server `locks`) and `inner`.
 /// Before the write, `outer` passes to another holder that writes nothing. Returns the exit code of
 /// the write.
 fn late_write(servers: &ObjectServers, locks: &Daemon, outer: &[&str], inner: &str) -> String {
     let script = format!(
-        "read line; RM_ENDPOINTS={} {rmctl} {inner} -- {rmctl} txn put --fenced n1:x=late; echo $?",
+        "read line; RM_ENDPOINTS={} {rmctl} {inner} -- {rmctl} txn put n1:x=late; echo $?",
         servers.server(1).address,
         rmctl = *RMCTL
     );
@@ -151,7 +151,7 @@ fn an_operation_records_its_phase_from_inside_a_nested_lock() {
 fn a_malformed_list_of_holds_is_refused_instead_of_ignored() {
     let servers = ObjectServers::start(1);
     let mut command = servers.server(1).rmctl(&["lock", "a", "--", &RMCTL]);
-    command.args(["txn", "put", "--fenced", "n1:x=1"]);
+    command.args(["txn", "put", "n1:x=1"]);
     command.env("RM_HOLDS", "rw-lock - - outer");
     assert!(failed(&finish(command), 64).contains("RM_HOLDS"));
 }
@@ -226,6 +226,47 @@ fn shell(servers: &ObjectServers, script: &str) -> std::process::Output {
     command.args(["-c", script]).env("rmctl", &*RMCTL);
     command.env("RM_ENDPOINTS", &servers.server(1).address);
     finish(command)
+}
+
+#[test]
+fn every_exclusive_lock_fences_a_write_unless_rm_holds_is_unset() {
+    let servers = ObjectServers::start(1);
+    for call in [
+        "lock a",
+        "lock -m pw a",
+        "lock --type path a/b",
+        "lock --permits 1 a",
+        "lock a -- $rmctl lock -s b",
+        "op run --exclusive a --shared b work",
+    ] {
+        // The second write uses the variables of a call that has ended.
+        let script = format!(
+            r#"held=$($rmctl {call} -- sh -c '$rmctl txn put n1:x=held >&2 && export -p') || exit
+            eval "$held"
+            $rmctl txn put n1:x=late; echo $?
+            $rmctl txn get --raw n1:x; echo
+            env -u RM_HOLDS $rmctl txn put n1:x=unfenced >&2"#
+        );
+        assert_eq!(ok(&shell(&servers, &script)), "113\nheld\n", "{call}");
+    }
+}
+
+#[test]
+fn a_write_without_an_exclusive_lock_fails_only_with_fenced() {
+    let servers = ObjectServers::start(1);
+    let file = format!("lock --file {}/file", servers.sockets.path().display());
+    for call in [
+        "lock -s a",
+        "lock -m nl a",
+        "lock -m cw a",
+        "lock --permits 2 a",
+        "op run --shared a work",
+        &file,
+    ] {
+        let put = format!("$rmctl {call} -- $rmctl txn put n1:x=1");
+        ok(&shell(&servers, &put));
+        failed(&shell(&servers, &format!("{put} --fenced")), 64);
+    }
 }
 
 #[test]

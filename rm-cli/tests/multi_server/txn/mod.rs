@@ -242,7 +242,7 @@ fn fenced_without_enclosing_lock_explains_usage() {
     put.env_remove("RM_LOCK").env_remove("RM_FENCE");
     let why = failed(&finish(put), 64);
     assert!(
-        why.contains("rmctl lock NAME -- rmctl txn put --fenced"),
+        why.contains("rmctl lock NAME -- rmctl txn put"),
         "{why}"
     );
 }
