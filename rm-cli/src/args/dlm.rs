@@ -12,6 +12,7 @@ use rm_dlm::packet::Name;
 
 use super::parse::parse_mode;
 use crate::args::agent;
+use crate::io::exit::{Exit, Failure};
 
 /// The action to take against a program whose locks are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,17 +84,29 @@ pub(crate) struct ServingArgs {
         help_heading = "libdlm programs"
     )]
     pub(crate) dlm_cluster: String,
-    /// Action against lock holders when this host is about to lose its locks. One of: kill; close,
-    /// which only closes their connections; or a shell command, for example one that resets the
-    /// host
+    /// Action against lock holders when this host is about to lose its locks; required with --dlm.
+    /// One of: kill; close, which only closes their connections; or a shell command. Shared storage
+    /// needs a command that resets the host
     #[arg(
         long,
         env = "RM_DLM_ON_LOST",
         value_name = "WHAT",
-        default_value = "kill",
         help_heading = "libdlm programs"
     )]
-    pub(crate) dlm_on_lost: LossPolicy,
+    pub(crate) dlm_on_lost: Option<LossPolicy>,
+}
+
+impl ServingArgs {
+    /// Returns the value of `--dlm-on-lost`. It has no default, because only the operator knows
+    /// whether storage depends on the locks.
+    pub(crate) fn loss_policy(&self) -> Result<&LossPolicy, Failure> {
+        self.dlm_on_lost.as_ref().ok_or_else(|| {
+            Failure::new(Exit::CONFIG, "--dlm requires --dlm-on-lost").hint(
+                "for LVM, use rmd-agent-dlm.service, which resets the host when it loses its \
+                 locks; if no storage depends on the locks, pass --dlm-on-lost kill",
+            )
+        })
+    }
 }
 
 #[derive(Args, Debug)]

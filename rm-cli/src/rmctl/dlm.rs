@@ -24,7 +24,7 @@ use crate::io::output::{self, Output, hex, readable};
 
 /// The hint shown when the daemon is unreachable.
 const NO_DAEMON: &str =
-    "start 'rmd --agent --dlm' on this host, or name its socket with --socket or RM_DLM_SOCKET";
+    "start an agent with --dlm on this host, or name its socket with --socket or RM_DLM_SOCKET";
 
 /// The mount point of the kernel's configfs.
 const CONFIG: &str = "/sys/kernel/config";

@@ -49,7 +49,8 @@ pub(super) fn check(settings: &DaemonSettings) -> Result<(), Failure> {
         let socket = format!("unix:{}", dlm.dlm_socket.display());
         settings.locate("dlm-socket", parse_address(&socket))?;
         settings.locate("dlm-cluster", check_dlm_cluster(&dlm.dlm_cluster))?;
-        settings.locate("dlm-on-lost", check_loss_policy(&dlm.dlm_on_lost))?;
+        let policy = settings.locate("dlm", dlm.loss_policy())?;
+        settings.locate("dlm-on-lost", check_loss_policy(policy))?;
         let value_bytes = args.capacity.value_bytes_max;
         settings.locate("value-bytes-max", check_dlm_value_bytes(value_bytes))?;
     }

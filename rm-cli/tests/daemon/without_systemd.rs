@@ -64,7 +64,7 @@ fn server_raises_its_soft_file_limit() {
 #[test]
 fn agent_without_a_runtime_directory_serves_from_a_private_one() {
     on_bare_machine(
-        "start user $agent --dlm
+        "start user $agent --dlm --dlm-on-lost kill
          test $(stat -c %u:%a $private) = 1:700
          TMPDIR=/run user ./rmctl lock x -- true
          user ./rmctl dlm ls",
@@ -85,7 +85,8 @@ fn clients_search_the_private_directory_last() {
     on_bare_machine(
         "start user $agent --name private-agent
          reaches private-agent
-         start $agent --name system-agent --socket-mode 666 --dlm --dlm-socket-mode 666
+         start $agent --name system-agent --socket-mode 666 --dlm --dlm-socket-mode 666 \
+             --dlm-on-lost kill
          reaches system-agent
          user ./rmctl dlm ls",
     );

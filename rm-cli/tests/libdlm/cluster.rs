@@ -32,7 +32,7 @@ fn program_is_terminated_when_server_of_some_of_its_locks_is_unreachable() {
         let mut lines = status.iter();
         lines.any(|line| line["members"] == 2 && line["standing"] == "active")
     });
-    let host = Agent::with(&near, &["--lease=4s", "--dlm"]);
+    let host = Agent::with(&near, &["--lease=4s", "--dlm", "--dlm-on-lost=kill"]);
     let (mut holder, mut idle) = (Program::join(&host), Program::join(&host));
     for lock in 0..32 {
         let status = holder.ask(&format!("dlm_ls_lock 0 {WAIT:x} 5 volume-{lock}"));

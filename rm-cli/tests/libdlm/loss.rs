@@ -55,7 +55,7 @@ fn revoke(server: &Daemon, name: &str) {
 #[test]
 fn a_program_that_ignores_sigterm_is_killed_while_the_server_is_unresponsive() {
     let server = short_lease();
-    let host = Agent::with(&server, &["--lease=2s", "--dlm"]);
+    let host = Agent::with(&server, &["--lease=2s", "--dlm", "--dlm-on-lost=kill"]);
     let mut program = Program::holding(&host, 0);
     program.ok("ignore-sigterm");
     server.signal(Signal::STOP);
@@ -67,7 +67,7 @@ fn a_program_gets_sigterm_in_each_outage() {
     program::prepare();
     // After the first SIGTERM, an eighth of the lease remains in which the server can renew it.
     let server = Daemon::start_with_lease("8s");
-    let host = Agent::with(&server, &["--lease=8s", "--dlm"]);
+    let host = Agent::with(&server, &["--lease=8s", "--dlm", "--dlm-on-lost=kill"]);
     let mut program = Program::holding(&host, 0);
     program.ok("report-sigterm");
     for outage in 1..=2 {
@@ -85,7 +85,7 @@ fn a_program_gets_sigterm_in_each_outage() {
 #[test]
 fn forked_child_that_uses_the_handle_is_terminated_too() {
     let server = short_lease();
-    let host = Agent::with(&server, &["--lease=2s", "--dlm"]);
+    let host = Agent::with(&server, &["--lease=2s", "--dlm", "--dlm-on-lost=kill"]);
     let mut daemon = Program::join(&host);
     daemon.ok("daemonize");
     assert_eq!(daemon.lock(0, WAIT, Mode::Ex), "granted");
@@ -190,7 +190,7 @@ fn a_child_is_killed_whichever_function_it_has_called_on_the_handle() {
 #[test]
 fn an_agent_without_cap_kill_kills_a_child_that_has_requested_no_lock() {
     let server = Daemon::start_with_lease("15s");
-    if let Some(host) = agent_without_capabilities(&server, &["--dlm"]) {
+    if let Some(host) = agent_without_capabilities(&server, &["--dlm", "--dlm-on-lost=kill"]) {
         assert_children_are_killed(&server, &host, &["change-user"]);
     }
 }
@@ -226,7 +226,7 @@ fn a_child_cannot_start_using_a_handle_whose_locks_are_lost() {
 #[test]
 fn an_agent_without_cap_kill_still_kills_a_program_of_another_user() {
     let server = short_lease();
-    let Some(host) = agent_without_capabilities(&server, &["--dlm"]) else {
+    let Some(host) = agent_without_capabilities(&server, &["--dlm", "--dlm-on-lost=kill"]) else {
         return;
     };
     let mut program = Program::join(&host);
@@ -239,7 +239,7 @@ fn an_agent_without_cap_kill_still_kills_a_program_of_another_user() {
 #[test]
 fn an_agent_refuses_locks_to_a_program_that_it_has_no_way_to_kill() {
     let server = short_lease();
-    let Some(host) = agent_without_capabilities(&server, &["--dlm"]) else {
+    let Some(host) = agent_without_capabilities(&server, &["--dlm", "--dlm-on-lost=kill"]) else {
         return;
     };
     let mut program = Program::join(&host);

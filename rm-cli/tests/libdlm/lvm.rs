@@ -92,7 +92,7 @@ struct Host {
 
 impl Host {
     fn new(server: &Daemon, disk: &Disk, lease: &str) -> Self {
-        let agent = Agent::with(server, &["--lease", lease, "--dlm"]);
+        let agent = Agent::with(server, &["--lease", lease, "--dlm", "--dlm-on-lost=kill"]);
         let mut world = program("unshare");
         let script =
             "mount -t tmpfs none /run && mkdir -p /run/lvm && echo ready && exec sleep infinity";

@@ -63,7 +63,7 @@ const FUNCTIONS: [&str; 26] = [
 const EXTENSIONS: [&str; 3] = ["dlm_detect_deadlocks", "dlm_ls_counter", "dlm_open_group"];
 
 fn host(server: &Daemon) -> Agent {
-    Agent::with(server, &["--lease=15s", "--dlm"])
+    Agent::with(server, &["--lease=15s", "--dlm", "--dlm-on-lost=kill"])
 }
 
 /// Starts a program that holds a lock.
@@ -139,21 +139,21 @@ fn ten_thousand_locks_are_released_whenever_the_program_is_killed() {
 #[test]
 fn program_detects_daemon_crash_and_restarted_daemon_serves() {
     let server = Daemon::start_with_lease("2s");
-    let mut host = Agent::with(&server, &["--lease=2s", "--dlm"]);
+    let mut host = Agent::with(&server, &["--lease=2s", "--dlm", "--dlm-on-lost=kill"]);
     let dir = tempfile::tempdir().expect("a directory");
     let program = Library::NoThreads.compile(dir.path());
     let mut first = hold(&host, &program, "disk");
     host.kill();
     assert_eq!(first.lines.next().as_deref(), Some("lost"));
     assert!(first.end().success());
-    host.start_again(&server, &["--lease=2s", "--dlm"]);
+    host.start_again(&server, &["--lease=2s", "--dlm", "--dlm-on-lost=kill"]);
     drop(hold(&host, &program, "disk"));
 }
 
 #[test]
 fn program_is_terminated_before_another_host_can_acquire_its_locks() {
     let server = Daemon::start_with_lease("2s");
-    let host = Agent::with(&server, &["--lease=2s", "--dlm"]);
+    let host = Agent::with(&server, &["--lease=2s", "--dlm", "--dlm-on-lost=kill"]);
     let dir = tempfile::tempdir().expect("a directory");
     let program = Library::NoThreads.compile(dir.path());
     let mut first = hold(&host, &program, "disk");
@@ -186,7 +186,16 @@ fn on_lost_command_runs_for_a_lock_that_outlived_its_program() {
 #[test]
 fn stopping_daemon_kills_programs_that_hold_locks() {
     let server = Daemon::start_with_lease("15s");
-    let host = Agent::with(&server, &["--lease=15s", "--dlm", "--drain-timeout", "0"]);
+    let host = Agent::with(
+        &server,
+        &[
+            "--lease=15s",
+            "--dlm",
+            "--dlm-on-lost=kill",
+            "--drain-timeout",
+            "0",
+        ],
+    );
     let dir = tempfile::tempdir().expect("a directory");
     let program = Library::NoThreads.compile(dir.path());
     let mut first = hold(&host, &program, "disk");
@@ -198,7 +207,16 @@ fn stopping_daemon_kills_programs_that_hold_locks() {
 #[test]
 fn a_daemon_that_stops_does_not_wait_for_programs_without_locks() {
     let server = Daemon::start_with_lease("15s");
-    let mut host = Agent::with(&server, &["--lease=15s", "--dlm", "--drain-timeout", "60s"]);
+    let mut host = Agent::with(
+        &server,
+        &[
+            "--lease=15s",
+            "--dlm",
+            "--dlm-on-lost=kill",
+            "--drain-timeout",
+            "60s",
+        ],
+    );
     let dir = tempfile::tempdir().expect("a directory");
     let program = Library::NoThreads.compile(dir.path());
     let mut idle = Running::start(run_at(&host, &program, &["idle"]));
@@ -258,5 +276,5 @@ fn commands_join_list_and_leave_lockspaces() {
     assert_eq!(code(&again), Some(1), "{}", stderr(&again));
     let nowhere = host.run(&["dlm", "--socket", "/nowhere", "ls"]);
     assert_eq!(code(&nowhere), Some(75));
-    assert!(stderr(&nowhere).contains("rmd --agent --dlm"));
+    assert!(stderr(&nowhere).contains("an agent with --dlm"));
 }

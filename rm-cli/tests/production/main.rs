@@ -12,6 +12,7 @@
 ))]
 #![allow(clippy::print_stderr, reason = "a skipped test prints a notice")]
 
+mod dlm_unit;
 mod leader;
 mod site;
 

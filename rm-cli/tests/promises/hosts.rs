@@ -52,7 +52,7 @@ fn an_idle_agent_returns_its_cached_locks_when_it_is_stopped() {
 #[test]
 fn the_libdlm_socket_is_private_to_the_user_of_the_agent() {
     let server = Daemon::start();
-    let agent = Agent::with(&server, &["--dlm"]);
+    let agent = Agent::with(&server, &["--dlm", "--dlm-on-lost=kill"]);
     let socket = agent.runtime_dir.path().join("rm/dlm.sock").metadata();
     let mode = socket.expect("the socket exists").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
@@ -65,7 +65,7 @@ fn cut_off_host(on_lost: &str, expected: Option<&str>) {
     let (proxy, _runtime) = proxy_to(&server.address);
     let flags = ["--lease=4s", "--dlm", "--dlm-on-lost", on_lost];
     let cut_off = agent_via(&mut server, &proxy.endpoint, &flags);
-    let other = Agent::with(&server, &["--lease=4s", "--dlm"]);
+    let other = Agent::with(&server, &["--lease=4s", "--dlm", "--dlm-on-lost=kill"]);
     let directory = tempfile::tempdir().expect("a directory");
     let program = Library::NoThreads.compile(directory.path());
     let plain = run_at(&cut_off, &program, &[]);
@@ -119,7 +119,7 @@ mod timed {
         let reset = format!(": > {}", marker.display());
         let flags = ["--lease=4s", "--dlm", "--dlm-on-lost", &reset];
         let cut_off = agent_via(&mut server, &proxy.endpoint, &flags);
-        let other = Agent::with(&server, &["--lease=4s", "--dlm"]);
+        let other = Agent::with(&server, &["--lease=4s", "--dlm", "--dlm-on-lost=kill"]);
         let program = Library::NoThreads.compile(directory.path());
         // Given the name `kept`, the program takes the lock with `LKF_PERSISTENT`.
         let holder = Running::start(run_at(&cut_off, &program, &["hold", "kept"]));

@@ -118,6 +118,7 @@ const AREAS: [(Group, &[&str]); 7] = [
         &[
             "README.md",
             "docs/operations/kubernetes.md",
+            "docs/operations/lvm.md",
             "docs/operations/production.md",
             "packaging",
             "rm-cli/src/rmctl/setup",

@@ -65,7 +65,8 @@ prepare() {
 start() {
     action=start
     [ ! -e "$pending/$1" ] || action=restart
-    systemctl --quiet enable "$1"
+    # On a host with LVM, rmd-agent is an alias, which cannot be enabled.
+    systemctl --quiet is-enabled "$1" || systemctl --quiet enable "$1"
     systemctl "$action" "$@"
     rm -f "$pending/$1"
 }

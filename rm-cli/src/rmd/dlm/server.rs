@@ -52,11 +52,12 @@ impl DlmServer {
     pub(crate) async fn start(
         domain: &Domain,
         args: &ServingArgs,
+        on_lost: LossPolicy,
         output: Output,
     ) -> io::Result<Self> {
         let listener = DlmListener::bind(&args.dlm_socket, args.dlm_socket_mode).await?;
         let files = Files::create(&args.dlm_socket, &args.dlm_cluster)?;
-        abandon::on_panic(args.dlm_on_lost.clone(), output);
+        abandon::on_panic(on_lost.clone(), output);
         let shared = Arc::new(DlmContext {
             manager: Manager::with_linux_rules(
                 domain.clone(),
@@ -65,7 +66,7 @@ impl DlmServer {
             ),
             membership: LockspaceMembership::new(files),
             lease: LeaseLength::new(domain.clone()),
-            on_lost: args.dlm_on_lost.clone(),
+            on_lost,
             ending: Sender::new(Ending::Serves),
             waiting: Mutex::default(),
         });

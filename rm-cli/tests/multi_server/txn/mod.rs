@@ -241,10 +241,7 @@ fn fenced_without_enclosing_lock_explains_usage() {
     let mut put = rmctl(&["txn", "put", "--fenced", "n1:a=1"]);
     put.env_remove("RM_LOCK").env_remove("RM_FENCE");
     let why = failed(&finish(put), 64);
-    assert!(
-        why.contains("rmctl lock NAME -- rmctl txn put"),
-        "{why}"
-    );
+    assert!(why.contains("rmctl lock NAME -- rmctl txn put"), "{why}");
 }
 
 #[test]
