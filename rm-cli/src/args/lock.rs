@@ -53,8 +53,8 @@ pub(crate) struct LockArgs {
         conflicts_with = "command"
     )]
     pub(crate) text: Option<OsString>,
-    /// With --file, do not pass the locked files to the command. If rmctl dies, the locks are then
-    /// released even though the command may briefly keep running
+    /// Release the locks when the command exits, without waiting for its background jobs. With
+    /// --file, also do not pass the locked files to the command
     #[arg(short = 'o', long)]
     pub(crate) close: bool,
     /// With --file, replace rmctl with the command. The locks last until the command and its
@@ -145,11 +145,13 @@ The command receives these environment variables:
 With several locks, RM_LOCK and RM_FENCE have one line per lock, both sorted by
 lock name.
 
+The locks are held until the command and its descendants have exited. Daemons,
+such as a job started with 'setsid -f', keep running without the locks.
+
 If the lease cannot be renewed, the command and its descendants receive SIGTERM
 one eighth of a lease before the lease expires. They receive SIGKILL at expiry,
 before any other client can acquire the lock, even if rmctl is suspended.
-Killing rmctl itself kills them immediately. Detached daemons, and processes
-that outlive an uninterrupted command, keep running without the lock.
+Killing rmctl itself kills them immediately.
 
 Exit status is that of the command, or one of:
   1      a lock is busy (see -E)
@@ -162,4 +164,4 @@ Exit status is that of the command, or one of:
   113    a lock was lost
   126    the command cannot be executed
   127    the command was not found
-  128+N  the command was terminated by signal N";
+  128+N  the command or its background jobs were interrupted by signal N";

@@ -252,7 +252,7 @@ fn differences_are_those_in_the_manual() {
         ("$L -u f $S true", "0", "64"),
         ("$L -F -o f $S true", "64", "0"),
         (
-            "mkfifo p; $L f -c 'cat p &'; $STATE f; : >p",
+            "mkfifo p; $L f -c 'setsid -f cat p'; $STATE f; : >p",
             "exclusive 0",
             "free 0",
         ),

@@ -204,16 +204,6 @@ fn a_trapped_or_user_signal_also_ends_work_in_another_group() {
     }
 }
 
-#[test]
-fn a_command_that_ends_normally_leaves_its_background_jobs() {
-    let server = Daemon::start();
-    let script = "set -m; sleep 600 >&- 2>&- & echo $!";
-    let (mut holder, work) = start(&server, &["lock", "x"], script, "");
-    assert_eq!(holder.end().code(), Some(0));
-    assert!(is_alive(&work));
-    signal(&work, Signal::KILL);
-}
-
 /// Suspends the front or the keeper of the command whose first process is `command`.
 fn suspend(command: &str, generations: usize) -> String {
     let id = (0..generations).fold(command.to_owned(), |id, _| parent_of(&id));

@@ -1,5 +1,6 @@
 //! Tests of how `rmctl lock` and `rmctl op run` stop the work of their command.
 
+mod background;
 mod descendants;
 mod endings;
 mod interrupted;

@@ -136,18 +136,19 @@ fn ctrl_c_stops_the_job_of_a_command_that_handles_it() {
 }
 
 #[test]
-fn command_that_succeeds_after_ctrl_c_leaves_its_background_jobs() {
+fn command_that_succeeds_after_ctrl_c_has_ended_by_itself() {
     let daemon = Daemon::start();
     let script = "trap : INT; sleep 600 <&- >&- 2>&- & echo job $!; read line; exit 0";
     // `stty` waits until the command has the terminal.
     let mut person = TerminalUser::starts(&daemon, &format!("stty echo; trap '' HUP; {script}"));
     let line = person.screen.find("job ").expect("the job starts");
     person.types(b"\x03\n");
-    assert_eq!(person.code(), Some(0));
+    assert!(person.sees("pass -o"));
 
     let job = line.trim_start_matches("job ").trim();
     assert!(is_alive(job));
     signal(job, Signal::KILL);
+    assert_eq!(person.code(), Some(0));
 }
 
 #[test]

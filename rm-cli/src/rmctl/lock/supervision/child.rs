@@ -6,7 +6,7 @@ use std::process::ExitStatus;
 
 use rustix::process::Signal;
 
-use super::guard::{ChildGuard, EndCause};
+use super::guard::{ChildGuard, EndCause, Release};
 use super::{ECHO, Keeper};
 use crate::host::lease_watch::LeaseWatch;
 use crate::io::exit::{Exit, Failure};
@@ -22,8 +22,9 @@ pub(crate) struct CommandEnd {
 }
 
 impl CommandEnd {
-    /// Returns the result for a signal that arrives before the command starts.
-    pub(crate) fn before_start(signal: Signal) -> Self {
+    /// Returns the result for a signal that arrives before the command starts, or after it has
+    /// exited.
+    pub(crate) fn interrupted(signal: Signal) -> Self {
         Self {
             exit: Exit::signaled(signal.as_raw()),
             cause: EndCause::Interrupted(signal),
@@ -36,6 +37,7 @@ pub(crate) async fn run(
     taken: &Taken,
     watch: LeaseWatch,
     command: &[OsString],
+    release: Release,
     keeper: &mut Keeper,
     output: Output,
 ) -> Result<CommandEnd, Failure> {
@@ -60,12 +62,7 @@ pub(crate) async fn run(
         guard.search_for_daemons();
     };
 
-    let cause = guard.finish(status).await;
-    let exit = match cause {
-        EndCause::Lost => Exit::LOST,
-        EndCause::Finished | EndCause::Interrupted(_) => exit_of(status),
-    };
-    Ok(CommandEnd { exit, cause })
+    Ok(guard.finish(status, release).await)
 }
 
 /// Returns a process's exit code, or 128 + n if it was killed by signal n.

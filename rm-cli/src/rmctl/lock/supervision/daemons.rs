@@ -9,6 +9,9 @@
 //! daemon only if two consecutive walks find it detached before any stop has begun. A command may
 //! also survive a signal. The sessions that are work just after that signal remain work, and only
 //! later sessions can become daemons.
+//!
+//! Once the command has succeeded, its caller waits for the search. The walks are then more
+//! frequent, unless there is an attached session that a signal could detach.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -23,9 +26,11 @@ use super::process_table::{
 
 /// Maximum number of daemons. Further sessions count as work.
 pub(super) const DAEMONS_MAX: usize = 4096;
-/// Minimum pause between two walks.
-const WALK_PAUSE_MIN: Duration = Duration::from_millis(250);
-/// Minimum ratio of that pause to the CPU time of a walk, which limits the cost for a large tree.
+/// The usual pause between two walks.
+const WALK_PAUSE: Duration = Duration::from_millis(250);
+/// The first pause after the command has succeeded. It doubles up to [`WALK_PAUSE`].
+const WALK_PAUSE_MIN: Duration = Duration::from_millis(1);
+/// Minimum ratio of a pause to the CPU time of a walk, which limits the cost for a large tree.
 const WALK_PAUSE_FACTOR: u32 = 50;
 /// Number of walks after a signal whose sessions remain work.
 const WALKS_AFTER_SIGNAL: u8 = 4;
@@ -34,6 +39,10 @@ const WALKS_AFTER_SIGNAL: u8 = 4;
 #[derive(Debug)]
 pub(super) struct DaemonSearch {
     next_walk: Instant,
+    /// The pause after the next walk, if that walk is cheap.
+    next_pause: Duration,
+    /// Whether the latest walk found a session that is work.
+    has_attached_session: bool,
     /// The sessions that the latest walk found detached.
     candidates: BTreeSet<i32>,
     /// The sessions that a signal may have detached. None is removed, because a walk can miss one.
@@ -54,7 +63,9 @@ enum Evidence {
 impl DaemonSearch {
     pub(super) fn new() -> Self {
         Self {
-            next_walk: Instant::now() + WALK_PAUSE_MIN,
+            next_walk: Instant::now() + WALK_PAUSE,
+            next_pause: WALK_PAUSE,
+            has_attached_session: false,
             candidates: BTreeSet::new(),
             interrupted: BTreeSet::new(),
             walks_after_signal: 0,
@@ -64,6 +75,15 @@ impl DaemonSearch {
     /// Records that the command has received a signal that may end it.
     pub(super) fn on_signal(&mut self) {
         self.walks_after_signal = WALKS_AFTER_SIGNAL;
+        self.next_pause = WALK_PAUSE;
+    }
+
+    /// Records that the command has succeeded.
+    pub(super) fn on_success(&mut self) {
+        if !self.has_attached_session && self.walks_after_signal == 0 {
+            self.next_walk = Instant::now();
+            self.next_pause = WALK_PAUSE_MIN;
+        }
     }
 
     /// Returns the time until the next walk is due.
@@ -80,7 +100,7 @@ impl DaemonSearch {
         let cpu_before = cpu_time();
         let found = walk(command, &self.interrupted);
         let cost = cpu_time().saturating_sub(cpu_before);
-        self.next_walk = Instant::now() + WALK_PAUSE_MIN.max(cost * WALK_PAUSE_FACTOR);
+        self.schedule(&found, cost);
 
         let sessions_with = |wanted: Evidence| -> BTreeSet<i32> {
             let matching = found.iter().filter(|(_, evidence)| *evidence == wanted);
@@ -107,6 +127,22 @@ impl DaemonSearch {
         let new = new.take(DAEMONS_MAX - daemons.len()).collect();
         self.candidates = detached;
         new
+    }
+
+    /// Sets the time of the next walk, after one that has taken the CPU time `cost`.
+    fn schedule(&mut self, found: &[(i32, Evidence)], cost: Duration) {
+        self.has_attached_session = found.iter().any(|(_, it)| *it != Evidence::Detached);
+        if self.has_attached_session {
+            self.next_pause = WALK_PAUSE;
+        }
+
+        // The short pauses are too few to need the limit on their cost.
+        let pause = match self.next_pause {
+            WALK_PAUSE => WALK_PAUSE.max(cost * WALK_PAUSE_FACTOR),
+            short => short,
+        };
+        self.next_walk = Instant::now() + pause;
+        self.next_pause = WALK_PAUSE.min(self.next_pause * 2);
     }
 }
 

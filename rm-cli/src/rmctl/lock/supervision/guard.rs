@@ -1,6 +1,6 @@
 //! Starts the command, and stops its work after a signal, the loss of a lock or the front's death.
 //!
-//! **Invariant.** Unless the command ends by itself, valid locks are kept until no work is left.
+//! [`ending`] continues the supervision after the command has exited.
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt as _;
@@ -16,16 +16,14 @@ use super::link::Report;
 use super::terminal::{self, Terminal};
 use super::witness::{Observation, Witness};
 use super::work::{EXIT_GRACE, Work, sweep_pause};
-use super::{ECHO, FORWARDED, Keeper, exec, is_stop_request, keeper, refused};
+use super::{Keeper, exec, keeper, refused};
 use crate::host::lease_watch::{LeaseWatch, SUSPENDED_NOTICE, WatchAction};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, millis};
 use crate::io::signals::{ENDING, is_ignored};
 use crate::rmctl::lock::acquire::Taken;
 
-/// How long a signal that has killed the command may take to reach `rmctl` too. Some tools signal
-/// the processes of a tree one at a time, children first.
-const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(250);
+mod ending;
 
 /// The reason why a command has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +34,25 @@ pub(crate) enum EndCause {
     Interrupted(Signal),
     /// A lock was lost or about to be lost, or the time limit was reached.
     Lost,
+}
+
+/// When to release the locks of a command that ends by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Release {
+    AfterWork,
+    /// The remaining work continues without the locks.
+    AfterCommand,
+}
+
+impl Release {
+    /// Returns the choice of the flag `--close`.
+    pub(crate) const fn of(close: bool) -> Self {
+        if close {
+            Self::AfterCommand
+        } else {
+            Self::AfterWork
+        }
+    }
 }
 
 /// The progress of stopping the work.
@@ -61,6 +78,8 @@ pub(super) struct ChildGuard<'a> {
     command: Pid,
     /// The exit status of that process, once it has been reaped.
     pub(super) status: Option<ExitStatus>,
+    /// Why that process has exited, once that is known.
+    cause: Option<EndCause>,
     started: Instant,
     work: Work,
     daemon_search: DaemonSearch,
@@ -111,6 +130,7 @@ impl<'a> ChildGuard<'a> {
             keeper,
             command,
             status: None,
+            cause: None,
             started: Instant::now(),
             work,
             daemon_search: DaemonSearch::new(),
@@ -220,7 +240,12 @@ impl<'a> ChildGuard<'a> {
     pub(super) fn search_for_daemons(&mut self) {
         let command = self.command.as_raw_pid();
         let found = self.daemon_search.run(command, &mut self.work.daemons);
-        if found.is_empty() || self.stage >= StopStage::Terminated || self.status.is_some() {
+
+        // A signal that has ended the command may also have detached a job from its parent.
+        let is_undisturbed = self
+            .status
+            .is_none_or(|status| self.cause == Some(EndCause::Finished) && status.code().is_some());
+        if found.is_empty() || self.stage >= StopStage::Terminated || !is_undisturbed {
             return;
         }
 
@@ -266,131 +291,6 @@ impl<'a> ChildGuard<'a> {
 
     const fn has_killed(&self) -> bool {
         matches!(self.stage, StopStage::Killed(_) | StopStage::Reported)
-    }
-
-    /// Ends the supervision of a command that has exited with `status`. Stops the remaining work,
-    /// unless the command has ended by itself. Does not return if the front has died.
-    pub(super) async fn finish(mut self, status: ExitStatus) -> EndCause {
-        self.terminal.take_back();
-        if let Some(observation) = self.witness.take().and_then(Witness::finish) {
-            self.on_observation(&observation);
-        }
-
-        let fatal = status.signal().and_then(Signal::from_named_raw);
-        if self.stage == StopStage::Running && self.work.remains() {
-            self.collect_late_signals(fatal).await;
-        }
-
-        // A command that traps the signal and then exits has not ended by itself either. However, an
-        // interactive program continues after Ctrl-C, and its success shows that.
-        let fatal = fatal.filter(|signal| self.group_signals.contains(signal));
-        let trapped = if status.success() {
-            None
-        } else {
-            self.observed_signal
-        };
-        let interruption = fatal.or(self.request_to_end).or(trapped);
-        let is_forced = self.watch.has_signaled() || self.has_killed();
-        if let (Some(signal), false) = (interruption, is_forced) {
-            self.work.signal_other_groups(signal);
-        }
-        if is_forced || interruption.is_some() {
-            self.wait_for_work().await;
-        }
-
-        let _ = self.keeper.link.send_report(None);
-        let is_abandoned = self.has_killed() && self.keeper.is_front_dead();
-        if is_abandoned && !self.work.remains() {
-            self.keeper.link.prove_exit();
-        }
-
-        for notice in self.notices {
-            // Ignore a panic in a notice thread.
-            drop(notice.join());
-        }
-        if is_abandoned {
-            keeper::die();
-        }
-
-        let stop_request = self
-            .request_to_end
-            .filter(|signal| is_stop_request(*signal));
-        match stop_request.or(interruption) {
-            _ if self.watch.is_lost() => EndCause::Lost,
-            Some(signal) => EndCause::Interrupted(signal),
-            None => EndCause::Finished,
-        }
-    }
-
-    /// Waits until the front has forwarded the signals that may have caused the command's exit.
-    ///
-    /// A service manager signals all processes together, so that exit can be noticed first.
-    async fn collect_late_signals(&mut self, fatal: Option<Signal>) {
-        let is_unexplained = fatal.is_some_and(|signal| !self.group_signals.contains(&signal));
-        let delay = if is_unexplained {
-            SIGNAL_DELAY_MAX
-        } else {
-            Duration::ZERO
-        };
-
-        let echo_at = Instant::now() + delay;
-        while self.stage == StopStage::Running {
-            let is_echo_due = Instant::now() >= echo_at;
-            if is_echo_due {
-                self.keeper.request_echo();
-            }
-
-            match self.next_signal().await {
-                Some(ECHO) if is_echo_due => return,
-                Some(signal) if FORWARDED.contains(&signal) => self.forward(signal),
-                Some(_) | None => {}
-            }
-            self.search_for_daemons();
-        }
-    }
-
-    /// Waits until no work is left, or for [`EXIT_GRACE`] after the loss of all locks.
-    async fn wait_for_work(&mut self) {
-        let started = Instant::now();
-        let mut last_protected = started;
-        let mut is_announced = false;
-        loop {
-            if self.watch.must_kill() && !self.has_killed() {
-                self.kill();
-            }
-            if !self.work.remains() {
-                return;
-            }
-
-            // Waiting is pointless without the locks.
-            if self.taken.has_valid_lock() {
-                last_protected = Instant::now();
-            } else if last_protected.elapsed() >= EXIT_GRACE {
-                return self.report_survivors();
-            }
-
-            if !is_announced && !self.has_killed() && last_protected >= started + EXIT_GRACE {
-                is_announced = true;
-                self.notify(format!(
-                    "the command has ended, but its descendants are still running ({}): keeping \
-                     the lock until they exit; press Ctrl-C or send SIGTERM to kill them",
-                    self.work.describe()
-                ));
-            }
-
-            match self.next_signal().await {
-                Some(signal) if is_announced && is_stop_request(signal) => {
-                    self.request_to_end = Some(signal);
-                    self.kill();
-                }
-                Some(signal) if FORWARDED.contains(&signal) => {
-                    self.forward(signal);
-                    self.work.signal_other_groups(signal);
-                }
-                Some(_) | None => {}
-            }
-            self.search_for_daemons();
-        }
     }
 
     fn report_survivors(&mut self) {

@@ -11,9 +11,10 @@
 //! If one process dies, the other kills the work. If one is suspended, the lease is not renewed,
 //! and the other signals the work at the lease's deadlines.
 //!
-//! **Invariant.** Every descendant is *work* until it is known to be a daemon. Unless the command
-//! ends by itself, the locks are kept until the keeper's only children are daemons. All work
-//! descends from one of those children, so a walk that misses a process only delays a signal.
+//! **Invariant.** Every descendant is *work* until it is known to be a daemon. The locks are kept
+//! until the keeper's only children are daemons, unless the command ends by itself under `--close`.
+//! All work descends from one of those children, so a walk that misses a process only delays a
+//! signal.
 //!
 //! The command has its own process group. If that group has the terminal, the caller gets the
 //! terminal's signal only after the signal has ended the command and its work.
@@ -55,7 +56,7 @@ pub(crate) mod child;
 mod daemons;
 pub(super) mod exec;
 mod front;
-pub(super) mod guard;
+pub(crate) mod guard;
 mod keeper;
 mod link;
 mod process_table;
@@ -79,6 +80,10 @@ const ECHO: Signal = Signal::URG;
 
 /// How long to let the runtime collect a signal that the process has already received.
 const SIGNAL_WAIT: Duration = Duration::from_millis(10);
+
+/// How long a signal for several processes may take to reach all of them. Service managers and
+/// other tools signal the processes of a tree one at a time.
+const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// The signals that both processes handle, from the highest priority to the lowest.
 fn handled_signals() -> Vec<Signal> {

@@ -58,9 +58,12 @@ const ORPHANED_PROMPT: &str = r#"
 
 const COUNT_SIGTERM: &str =
     r#"$L sh -c 'trap "echo @got TERM >&2" TERM; . ./idle; echo @done >&2'"#;
+/// Succeeds if the caller has waited for a job that ends only after the locking program's notice.
+const OUTLIVING_JOB: &str = r#"
+    : >log; $L sh -c '(until [ -s log ]; do sleep 0.05; done; touch ended) &' 2>>log
+    [ -e ended ]; status=$?; echo >>log; (exit $status)"#;
 /// Starts a background job, and succeeds after Ctrl-C.
-const BACKGROUND_JOB: &str =
-    r#"trap : INT; $L sh ask sh -c 'trap "exit 0" INT; nohup sh job 0 & wait'; :"#;
+const BACKGROUND_JOB: &str = r#"trap : INT; $L sh ask sh -c 'trap "echo trapped >&2; exit 0" INT; nohup sh job 0 & wait'; :"#;
 
 #[rustfmt::skip]
 const ROWS: &[Row] = &[
@@ -107,12 +110,14 @@ const ROWS: &[Row] = &[
     row(TERMINAL, DASH, "set -m; $L sh ask true </dev/null &
         until jobs >list; grep -q Stopped list; do sleep 0.05; done; fg", &[ANSWER], SUCCEEDED),
 
-    // An interactive program continues after Ctrl-C, so its success is an ordinary end.
-    row(TERMINAL, DASH, BACKGROUND_JOB, &[ANSWER, READY, Type("\x03"), AwaitExit],
-        "done, next 0, exit 0")
-        .differs("done, next 0, overlap, exit 0",
-            "If the command succeeds, even after Ctrl-C, background jobs continue without the \
-             lock."),
+    // A background job keeps the lock.
+    row(BOTH, DASH, "$L sh -c 'nohup sh job 0 &'", &[READY], "done, next 0, exit 0"),
+    row(TERMINAL, DASH, BACKGROUND_JOB, &[ANSWER, READY, Type("\x03"), Await("trapped")],
+        "done, next 0, exit 0"),
+
+    // Only `rmctl` can renew the lease.
+    row(NO_TERMINAL, DASH, OUTLIVING_JOB, &[], "next 1, exit 0")
+        .differs(SUCCEEDED, "`rmctl` waits for background jobs before it exits."),
     // A lost lock must stop the command but not the caller, so they are in different groups.
     row(BOTH, DASH, "$L sh -c '[ ! -t 0 ] || stty echo; kill -INT 0'", &[], "signal 2")
         .differs("next 130, exit 0", "`kill 0` in the command spares the caller."),

@@ -51,6 +51,8 @@ os.write(2, f"@next {status}\n".encode())
 pub(super) struct Tool {
     /// Waits for the lock. Scripts call this as `$L`, and as `$INNER` for a second lock.
     lock: &'static str,
+    /// Releases the lock when the command exits. Scripts call this as `$CLOSE`.
+    close: &'static str,
     /// Fails if the lock is held.
     try_lock: &'static str,
     /// Locks a file without forking. Scripts call this as `$NO_FORK`.
@@ -59,21 +61,25 @@ pub(super) struct Tool {
 
 pub(super) const FLOCK: Tool = Tool {
     lock: "flock %",
+    close: "flock -o %",
     try_lock: "flock -n %",
     no_fork: "flock -F %",
 };
 const SERVER: Tool = Tool {
     lock: "./rmctl lock % --",
+    close: "./rmctl lock % -o --",
     try_lock: "./rmctl lock -n -w 60 % --",
     no_fork: "./rmctl lock --file -F % --",
 };
 const FILE: Tool = Tool {
     lock: "./rmctl lock --file % --",
+    close: "./rmctl lock --file % -o --",
     try_lock: FLOCK.try_lock,
     ..SERVER
 };
 const OPERATION: Tool = Tool {
     lock: "./rmctl op run -w 60 --exclusive % work --",
+    close: "./rmctl op run -w 60 --exclusive % work -o --",
     ..SERVER
 };
 pub(super) const TOOLS: [Tool; 4] = [FLOCK, SERVER, FILE, OPERATION];
@@ -142,6 +148,7 @@ impl ScriptRun {
         command.envs([
             ("L", tool.lock.replace('%', &name)),
             ("INNER", tool.lock.replace('%', &format!("{name}-inner"))),
+            ("CLOSE", tool.close.replace('%', &name)),
             ("TRY", tool.try_lock.replace('%', &name)),
             ("NO_FORK", tool.no_fork.replace('%', &name)),
         ]);
