@@ -4,12 +4,13 @@ use crate::site::SimulatedSite;
 
 const RECIPES: &str = include_str!("../../../docs/guides/recipes.md");
 
-/// The number of stops. Without `KillMode=mixed`, only some stops abort the cleanup.
+/// The number of stops. A duplicate signal would abort only some cleanups.
 const STOPS: usize = 20;
 
-/// A leader whose cleanup a second SIGTERM would abort.
+/// A leader whose cleanup a second SIGTERM would abort. The cleanup starts no process, because
+/// systemd also signals the processes that appear while it walks the service.
 const SCHEDULER: &str = r#"#!/bin/bash
-trap "sleep 0.2 && echo cleaned >>/run/cleanups" EXIT
+trap "read -t 0.5 <>/run/leading; echo cleaned >>/run/cleanups" EXIT
 sh -c "echo >/run/leading; exec sleep 100"
 "#;
 

@@ -6,5 +6,6 @@ mod endings;
 mod interrupted;
 mod killed;
 mod like_flock;
+mod service_manager;
 mod sessions;
 mod terminal;

@@ -11,7 +11,7 @@ use std::process::Command;
 
 use rustix::process::{Pid, Signal, getpid, getppid};
 
-use super::blocked_signals;
+use super::{blocked_signals, service_manager};
 use crate::io::exit::{Exit, Failure};
 use crate::io::inherited;
 use crate::io::output::readable;
@@ -35,6 +35,7 @@ pub(super) fn spawn(taken: &Taken, command: &[OsString]) -> Result<Pid, Failure>
         if getppid() != Some(keeper) {
             return Err(ErrorKind::BrokenPipe.into());
         }
+        service_manager::raise_unread();
         Ok(blocked.thread_unblock()?)
     };
     // SAFETY: The closure makes only async-signal-safe calls, and does not allocate.

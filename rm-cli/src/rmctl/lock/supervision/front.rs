@@ -4,7 +4,7 @@
 //! suspended, those times pass, and the front sends the signals. If the keeper dies, the front
 //! adopts its children and kills the work.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::os::unix::process::ExitStatusExt as _;
@@ -19,7 +19,7 @@ use tokio::net::UnixDatagram;
 use super::child::exit_of;
 use super::link::Link;
 use super::work::{EXIT_GRACE, Work, sweep_pause};
-use super::{FORWARDED, is_stop_request};
+use super::{FORWARDED, SIGNAL_DELAY_MAX, is_stop_request, service_manager};
 use crate::host::lease_watch::CHECK_INTERVAL_MAX;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
@@ -34,6 +34,9 @@ pub(crate) struct Front {
     /// The children that the caller had started before it executed `rmctl`.
     inherited_children: BTreeSet<i32>,
     has_sent_term: bool,
+    /// The [service manager's](service_manager) signals, in the order of the times at which they
+    /// are due to be forwarded. A signal is listed once.
+    delayed: VecDeque<(Signal, Instant)>,
 }
 
 #[derive(Clone, Copy)]
@@ -53,6 +56,7 @@ impl Front {
             signals,
             inherited_children: children.into_iter().collect(),
             has_sent_term: false,
+            delayed: VecDeque::new(),
         }
     }
 
@@ -109,13 +113,35 @@ impl Front {
             }
 
             let pause = self.enforce_deadlines(now).min(CHECK_INTERVAL_MAX);
+            let delay = self.forward_delayed();
             tokio::select! {
-                signal = self.signals.next() => if signal != Signal::CHILD {
-                    self.forward(signal);
-                },
+                signal = self.signals.next() => self.on_signal(signal),
+                () = tokio::time::sleep(delay.unwrap_or_default()), if delay.is_some() => {}
                 arrived = wait_for_input(&reports) => arrived?,
                 () = tokio::time::sleep(pause), if self.link.report.is_some() => {}
             }
+        }
+    }
+
+    fn on_signal(&mut self, signal: Signal) {
+        if service_manager::has_sent(signal, getpid().as_raw_pid()) {
+            self.delayed.retain(|(earlier, _)| *earlier != signal);
+            self.delayed
+                .push_back((signal, Instant::now() + SIGNAL_DELAY_MAX));
+        } else if signal != Signal::CHILD {
+            self.forward(signal);
+        }
+    }
+
+    /// Forwards the delayed signals that are due. Returns the time until the next one.
+    fn forward_delayed(&mut self) -> Option<Duration> {
+        loop {
+            let &(signal, due) = self.delayed.front()?;
+            if let Some(delay) = due.checked_duration_since(Instant::now()) {
+                return Some(delay);
+            }
+            self.delayed.pop_front();
+            self.forward(signal);
         }
     }
 

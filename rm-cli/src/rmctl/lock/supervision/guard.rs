@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal, WaitOptions, wait};
 
 use super::daemons::DaemonSearch;
 use super::link::Report;
+use super::service_manager::{Broadcasts, Delivery};
 use super::terminal::{self, Terminal};
 use super::witness::{Observation, Witness};
 use super::work::{EXIT_GRACE, Work, sweep_pause};
@@ -86,6 +87,9 @@ pub(super) struct ChildGuard<'a> {
     stage: StopStage,
     /// The signals that the command's whole group may have received.
     group_signals: Vec<Signal>,
+    broadcasts: Broadcasts,
+    /// The signals whose latest delivery has reached all work without being forwarded.
+    delivered_signals: Vec<Signal>,
     /// The latest signal that asked `rmctl` to end.
     request_to_end: Option<Signal>,
     witness: Option<Witness>,
@@ -118,6 +122,7 @@ impl<'a> ChildGuard<'a> {
         let spawned = exec::spawn(taken, command);
         let command = spawned.inspect_err(|_| drop(keeper.link.send_report(None)))?;
         work.group = Some(command.as_raw_pid());
+        let broadcasts = Broadcasts::new(keeper.front.as_raw_pid());
 
         // The witness must be in the command's group before that group gets the terminal.
         let device = terminal::open();
@@ -137,6 +142,8 @@ impl<'a> ChildGuard<'a> {
             stage: StopStage::Running,
             // The terminal sends these signals directly to the command's group.
             group_signals: vec![Signal::INT, Signal::QUIT],
+            broadcasts,
+            delivered_signals: Vec::new(),
             request_to_end: None,
             witness,
             observed_signal: None,
@@ -155,6 +162,7 @@ impl<'a> ChildGuard<'a> {
             _ = self.taken.lost(), if !self.watch.is_over() => None,
             signal = self.keeper.next_signal(pause) => signal,
         };
+        let signal = signal.filter(|signal| self.accept(*signal));
 
         // A suspended `rmctl` must not renew its lease, but the deadlines still apply.
         while self.keeper.is_front_stopped() {
@@ -164,6 +172,20 @@ impl<'a> ChildGuard<'a> {
 
         self.check();
         signal
+    }
+
+    /// Records whether the work has received `signal` too. Returns `false` for a duplicate.
+    fn accept(&mut self, signal: Signal) -> bool {
+        let delivery = self.broadcasts.classify(signal);
+        if delivery == Delivery::Copy {
+            return false;
+        }
+
+        self.delivered_signals.retain(|earlier| *earlier != signal);
+        if delivery == Delivery::Broadcast && self.work.is_in_one_service() {
+            self.delivered_signals.push(signal);
+        }
+        true
     }
 
     /// Reaps children, sends the signals that are due, and reports the result to the front.
@@ -261,13 +283,16 @@ impl<'a> ChildGuard<'a> {
         }
     }
 
-    /// Passes a signal that `rmctl` has received to the command's group.
+    /// Passes a signal that `rmctl` has received to the command's group, unless that group has
+    /// received it too.
     pub(super) fn forward(&mut self, signal: Signal) {
         if ENDING.contains(&signal) {
             self.on_request_to_end(signal);
         }
 
-        self.work.signal_group(signal);
+        if !self.delivered_signals.contains(&signal) {
+            self.work.signal_group(signal);
+        }
         if !self.group_signals.contains(&signal) {
             self.group_signals.push(signal);
         }

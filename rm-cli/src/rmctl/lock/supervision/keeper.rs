@@ -24,7 +24,7 @@ use crate::remote::connect::{Reclaim, SessionOptions};
 /// The state of the keeper, which exists before the locks are requested.
 #[derive(Debug)]
 pub(crate) struct Keeper {
-    front: Pid,
+    pub(super) front: Pid,
     /// The front's process group, which is the caller's job. `None` if the group is outside this
     /// PID namespace, as it may be for a container's first process.
     pub(super) job: Option<Pid>,

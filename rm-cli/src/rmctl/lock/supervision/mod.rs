@@ -20,17 +20,18 @@
 //! terminal's signal only after the signal has ended the command and its work.
 //!
 //! ```text
-//! front          forwards signals, and stops the work if the keeper cannot
-//! keeper         the keeper's view of the front
-//! link           the keeper's reports to the front, and the proof of exit
-//! child          runs the command, and reports its exit status
-//! guard          signals the work according to the lease, and waits for its end
-//! work           signals the descendants, and decides whether any is left
-//! daemons        recognizes the sessions that are not work
-//! exec           starts the command so that it dies with the keeper
-//! terminal       hands the terminal to the command, so that it receives Ctrl-C and Ctrl-Z
-//! witness        observes Ctrl-C and hangups in the command's process group
-//! process_table  reads processes from /proc
+//! front            forwards signals, and stops the work if the keeper cannot
+//! keeper           the keeper's view of the front
+//! link             the keeper's reports to the front, and the proof of exit
+//! child            runs the command, and reports its exit status
+//! guard            signals the work according to the lease, and waits for its end
+//! work             signals the descendants, and decides whether any is left
+//! daemons          recognizes the sessions that are not work
+//! exec             starts the command so that it dies with the keeper
+//! terminal         hands the terminal to the command, so that it receives Ctrl-C and Ctrl-Z
+//! witness          observes Ctrl-C and hangups in the command's process group
+//! service_manager  recognizes a signal that systemd has sent to the command too
+//! process_table    reads processes from /proc
 //! ```
 
 use std::io;
@@ -60,6 +61,7 @@ pub(crate) mod guard;
 mod keeper;
 mod link;
 mod process_table;
+mod service_manager;
 mod terminal;
 mod witness;
 mod work;
@@ -126,6 +128,7 @@ pub(super) fn run_in_both(
     // If the caller ignores SIGCHLD, the kernel would discard the keeper's exit status.
     restore_default(Signal::CHILD);
 
+    service_manager::record_senders().map_err(refused)?;
     let (front_link, keeper_link) = Link::pair(adopt_orphans()).map_err(refused)?;
     let inherited_children = work::own_children().unwrap_or_default();
     let front = getpid();

@@ -19,6 +19,8 @@ const KEEPER_NAME: &str = "rm-keeper";
 /// The bits of two signals in a mask.
 const SIGINT_BIT: u64 = 0b10;
 const SIGQUIT_BIT: u64 = 0b100;
+/// The kernel's flag `PF_EXITING`.
+const EXITING_FLAG: u32 = 0x4;
 /// The file names of common shells.
 const SHELLS: [&str; 8] = ["sh", "ash", "bash", "busybox", "dash", "ksh", "mksh", "zsh"];
 
@@ -146,7 +148,31 @@ pub(super) fn is_alive(id: i32) -> bool {
 
 /// Returns `true` if the process is the keeper of any `rmctl`.
 pub(super) fn is_keeper(id: i32) -> bool {
-    stat_of(id).is_some_and(|stat| stat.comm == KEEPER_NAME)
+    is_named(id, KEEPER_NAME)
+}
+
+pub(super) fn is_named(id: i32, name: &str) -> bool {
+    stat_of(id).is_some_and(|stat| stat.comm == name)
+}
+
+pub(super) fn parent_of(id: i32) -> Option<i32> {
+    Some(stat_of(id)?.ppid)
+}
+
+/// Returns `true` if it is certain that the process was started with this environment variable.
+pub(super) fn has_variable(id: i32, name: &str, value: &str) -> bool {
+    let wanted = format!("{name}={value}");
+    let variables = file_of(id, "environ").and_then(|path| read_text(path).ok());
+    variables.is_some_and(|variables| variables.split('\0').any(|it| it == wanted))
+}
+
+/// Returns `true` if the process may be running in other control groups than `other`.
+pub(super) fn has_left_cgroups_of(id: i32, other: i32) -> bool {
+    let cgroups = |id| read_text(file_of(id, "cgroup")?).ok();
+
+    // With cgroups v1, a process that is exiting is listed in the root group.
+    let is_exiting = || stat_of(id).is_some_and(|stat| stat.flags & EXITING_FLAG != 0);
+    cgroups(id) != cgroups(other) && !is_exiting() && is_alive(id)
 }
 
 /// Returns whether the process is a shell, or `None` if its program cannot be identified.

@@ -9,7 +9,9 @@ use rustix::process::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::process_table::{ProcessTable, group_exists, group_of, is_keeper, session_of};
+use super::process_table::{
+    ProcessTable, group_exists, group_of, has_left_cgroups_of, is_keeper, session_of,
+};
 use crate::host::lease_watch::CHECK_INTERVAL_MAX;
 
 /// How long signaled processes may take to exit before they are reported.
@@ -110,6 +112,15 @@ impl Work {
                 kill_process(process, signal)
             };
         }
+    }
+
+    /// Returns `true` if all work is in the root's control groups. `su` and `systemd-run --scope`
+    /// can move a process out of its service.
+    pub(super) fn is_in_one_service(&self) -> bool {
+        let processes = self.list(|id| !is_keeper(id));
+        !processes
+            .iter()
+            .any(|id| has_left_cgroups_of(*id, self.root))
     }
 
     /// Lists the work, parents first. Includes the children of a process if `enters` accepts it.

@@ -63,7 +63,9 @@ const OUTLIVING_JOB: &str = r#"
     : >log; $L sh -c '(until [ -s log ]; do sleep 0.05; done; touch ended) &' 2>>log
     [ -e ended ]; status=$?; echo >>log; (exit $status)"#;
 /// Starts a background job, and succeeds after Ctrl-C.
-const BACKGROUND_JOB: &str = r#"trap : INT; $L sh ask sh -c 'trap "echo trapped >&2; exit 0" INT; nohup sh job 0 & wait'; :"#;
+const BACKGROUND_JOB: &str = r#"
+    trap : INT
+    $L sh ask sh -c 'trap "" HUP; trap "echo trapped >&2; exit 0" INT; sh job 0 & wait'; :"#;
 
 #[rustfmt::skip]
 const ROWS: &[Row] = &[
@@ -100,7 +102,8 @@ const ROWS: &[Row] = &[
     row(TERMINAL, BASH, r#"$L sh ask dash -mc 'sh -c "nohup sh job 0; :"; :'"#,
         HANGUP, "done, signal 1"),
     row(TERMINAL, LOGIN, "nohup $L sh job 0", HANGUP, "done, signal 1"),
-    row(TERMINAL, LOGIN, "trap '' HUP; $L sh ask sh -c '(. ./idle; echo @done >&2) & ! read go'",
+    row(TERMINAL, LOGIN,
+        "trap '' HUP; $CLOSE sh ask sh -c '(. ./idle; echo @done >&2) & ! read go'",
         &[ANSWER, READY, HangUp, Await("@next")], "done, next 0, signal 1"),
 
     // The command asks for a password.
@@ -111,7 +114,7 @@ const ROWS: &[Row] = &[
         until jobs >list; grep -q Stopped list; do sleep 0.05; done; fg", &[ANSWER], SUCCEEDED),
 
     // A background job keeps the lock.
-    row(BOTH, DASH, "$L sh -c 'nohup sh job 0 &'", &[READY], "done, next 0, exit 0"),
+    row(NO_TERMINAL, DASH, "$L sh -c 'nohup sh job 0 &'", &[READY], "done, next 0, exit 0"),
     row(TERMINAL, DASH, BACKGROUND_JOB, &[ANSWER, READY, Type("\x03"), Await("trapped")],
         "done, next 0, exit 0"),
 
@@ -152,8 +155,7 @@ const ROWS: &[Row] = &[
         &[READY, SignalJob(Signal::TERM), Await("@got"), SignalLeader(Signal::TERM)],
         "done, got TERM, signal 15")
         .differs("done, got TERM, got TERM, exit 0",
-            "A SIGTERM to every process reaches the command repeatedly, which can abort its \
-             cleanup."),
+            "A signal to both `rmctl` and the command arrives twice, unless systemd sends it."),
     // Such a job would otherwise keep the lock indefinitely.
     row(TERMINAL, LOGIN, "$L sh ask setsid -fw sh job 0", HANGUP, "done, signal 1")
         .differs(HUNG_UP, "An interruption also reaches descendants in other process groups."),

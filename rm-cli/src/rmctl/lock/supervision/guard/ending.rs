@@ -65,8 +65,8 @@ impl ChildGuard<'_> {
             return EndCause::Lost;
         }
 
-        // A command that traps the signal and then exits has not ended by itself either. However, an
-        // interactive program continues after Ctrl-C, and its success shows that.
+        // A command that traps the signal and then exits has not ended by itself either. However,
+        // an interactive program continues after Ctrl-C, and its success shows that.
         let fatal = fatal.filter(|signal| self.group_signals.contains(signal));
         let trapped = self.observed_signal.filter(|_| !status.success());
         let interruption = fatal.or(self.request_to_end).or(trapped);
@@ -155,7 +155,9 @@ impl ChildGuard<'_> {
     }
 
     fn signal_other_groups(&self, signal: Signal) {
-        self.work.signal_other_groups(signal);
+        if !self.delivered_signals.contains(&signal) {
+            self.work.signal_other_groups(signal);
+        }
     }
 
     /// Tells the user why the locks are still held.
