@@ -25,7 +25,7 @@ use super::client::{EtcdConnection, reach_error, stall_limit, unreachable};
 use super::config::EtcdConfig;
 use super::position::EtcdPosition;
 use crate::error::etcd::CoordinatorError;
-use crate::transport::Transport;
+use crate::transport::{Transport, pem};
 
 /// Timeout for a host name lookup that is not retried. The system resolver waits 5 s for each name
 /// server.
@@ -322,11 +322,13 @@ fn tls_config(
     Ok(Some(tls.domain_name(name)))
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, CoordinatorError> {
-    fs::read(path).map_err(|error| CoordinatorError::File {
-        path: path.into(),
-        what: error.to_string(),
-    })
+fn read(path: &Path) -> Result<String, CoordinatorError> {
+    let unusable = |what: String| {
+        let path = path.into();
+        CoordinatorError::File { path, what }
+    };
+    let bytes = fs::read(path).map_err(|error| unusable(error.to_string()))?;
+    pem::normalize(&bytes).map_err(|why| unusable(why.into()))
 }
 
 #[cfg(all(test, feature = "testing"))]

@@ -41,6 +41,8 @@ use crate::sys::os::unix_socket::{self, UnixStream};
 pub(crate) mod discovery;
 pub(crate) mod early;
 mod listener;
+#[cfg(any(feature = "rustls", feature = "etcd"))]
+pub(crate) mod pem;
 mod resolve;
 mod routes;
 pub(crate) mod stagger;

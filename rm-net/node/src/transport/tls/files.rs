@@ -20,6 +20,7 @@ use super::{TlsError, hints};
 use crate::error::tls_text::in_plain_words;
 use crate::sys::inode::Inode;
 use crate::sys::os::file::inode;
+use crate::transport::pem;
 
 /// Maximum file size in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -107,7 +108,7 @@ pub(super) fn own(
     let text = read(key)?;
     let is_open = fs::metadata(key.resolved()).is_ok_and(|file| inode(&file).is_world_readable);
     let (cert, key) = (cert.given(), key.given());
-    let parsed = PrivateKeyDer::from_pem_slice(&text);
+    let parsed = PrivateKeyDer::from_pem_slice(text.as_bytes());
     let parsed = parsed.map_err(|_| useless(key, hints::no_key(key)))?;
     let spans = check_chain_and_key(&chain, cert, &parsed, key, provider)?;
     Ok(OwnCertificate {
@@ -195,11 +196,10 @@ pub(super) fn authorities(
 
 fn certificates(path: &FixedPath) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let (file, text) = (path.given(), read(path)?);
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text)
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes())
         .take(CERTIFICATES_MAX + 1)
         .collect();
-    let all =
-        all.map_err(|error| useless(file, format!("a certificate cannot be read: {error}")))?;
+    let all = all.map_err(|_| useless(file, pem::UNREADABLE.into()))?;
     match all.len() {
         0 => Err(useless(file, hints::no_certificate(file))),
         n if n > CERTIFICATES_MAX => {
@@ -210,7 +210,7 @@ fn certificates(path: &FixedPath) -> Result<Vec<CertificateDer<'static>>, TlsErr
     }
 }
 
-fn read(path: &FixedPath) -> Result<Vec<u8>, TlsError> {
+fn read(path: &FixedPath) -> Result<String, TlsError> {
     let file = path.given();
     let failed = |source| TlsError::Read {
         file: file.into(),
@@ -224,7 +224,7 @@ fn read(path: &FixedPath) -> Result<Vec<u8>, TlsError> {
         let why = format!("it has more than {FILE_BYTES_MAX} bytes");
         return Err(useless(file, why));
     }
-    Ok(bytes)
+    pem::normalize(&bytes).map_err(|why| useless(file, why.into()))
 }
 
 fn useless(file: &Path, why: String) -> TlsError {

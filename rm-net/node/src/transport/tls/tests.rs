@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 use super::files::identity;
 use super::{CertificateRole, TlsConfig, TlsError, TlsFiles};
+use crate::transport::pem;
 
 /// An X.509 version 1 certificate, which `openssl x509 -req` creates if no extension is requested.
 const VERSION_1_CERTIFICATE: &str = "\
@@ -86,6 +87,70 @@ fn refused(cert: &str, key: &str) -> String {
     let error = error.expect_err("refused").to_string();
     assert!(!error.contains('\n'), "one line: {error}");
     error
+}
+
+/// Loads a CA file with these contents, and returns the number of its certificates.
+fn authorities_in(contents: impl AsRef<[u8]>) -> Result<usize, String> {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("ca.pem");
+    std::fs::write(&file, contents).expect("written");
+    let config = TlsConfig::load(TlsFiles::default().ca(&file));
+    Ok(config.map_err(|it| it.to_string())?.certificates().len())
+}
+
+fn two_certificates() -> [String; 2] {
+    ["a", "b"].map(|name| SelfSigned::new(&[], Some(name)).pem)
+}
+
+#[test]
+fn every_certificate_of_joined_files_is_used() {
+    let [a, b] = two_certificates();
+    for bundle in [
+        format!("{}{b}", a.trim_end()),
+        format!("\u{feff}{a}\u{feff}{b}"),
+        format!("{}\u{feff}{b}", a.trim_end()),
+        format!("Old CA\n{a}\nNew CA\n{b}").replace('\n', "\r\n"),
+    ] {
+        assert_eq!(authorities_in(&bundle), Ok(2), "{bundle}");
+    }
+}
+
+#[test]
+fn certificate_that_is_commented_out_is_not_used() {
+    let [a, b] = two_certificates();
+    let bundle = format!("{a}# {}", b.replace('\n', "\n# "));
+    assert_eq!(authorities_in(bundle), Ok(1));
+}
+
+#[test]
+fn bundle_with_an_unreadable_certificate_is_refused() {
+    let [a, b] = two_certificates();
+    let utf16 = b.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for second in [
+        format!("  {}", b.replace('\n', "\n  ")).into_bytes(),
+        b.replace("CERTIFICATE", "TRUSTED CERTIFICATE").into_bytes(),
+        format!("{}\n{b}", &b[..100]).into_bytes(),
+        utf16,
+    ] {
+        let error = authorities_in([a.as_bytes(), &second].concat()).expect_err("refused");
+        assert!(error.contains("a certificate cannot be read"), "{error}");
+    }
+}
+
+#[test]
+fn key_with_a_byte_order_mark_is_used() {
+    let (_dir, cert, key) = files();
+    let text = std::fs::read_to_string(&key).expect("text");
+    std::fs::write(&key, format!("\u{feff}{text}")).expect("written");
+    TlsConfig::load(TlsFiles::default().identity(&cert, &key)).expect("loaded");
+}
+
+#[test]
+fn error_does_not_quote_a_key_in_the_certificate_file() {
+    let own = SelfSigned::new(&[], Some("a"));
+    let one_line = own.key.replace('\n', "\\n") + "x";
+    let error = refused(&format!("{}{one_line}", own.pem), &own.key);
+    assert!(error.ends_with(pem::UNREADABLE), "{error}");
 }
 
 #[test]
