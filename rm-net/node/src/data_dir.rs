@@ -152,7 +152,7 @@ impl Store {
         // Lock before reading, or two servers could enter the same epoch.
         let dir = LockedDir::take(path)?;
         let cluster = membership::remembered(&dir, lease)?;
-        let (taken, if_empty) = take_records(&dir, records, if_empty);
+        let (taken, if_empty) = take_records(&dir, records, if_empty)?;
         let mut former = Inheritance::read(&dir, cluster, lease, if_empty)?;
         former.add_predecessors(&taken.predecessors);
 
@@ -389,21 +389,25 @@ impl Store {
 }
 
 /// Takes over the address records. A server that cannot rely on them must wait if `dir` is empty.
-fn take_records(dir: &LockedDir, plan: &RecordPlan, if_empty: IfEmpty) -> (TakenRecords, IfEmpty) {
+fn take_records(
+    dir: &LockedDir,
+    plan: &RecordPlan,
+    if_empty: IfEmpty,
+) -> Result<(TakenRecords, IfEmpty), StartError> {
     if if_empty == IfEmpty::Grant {
-        return (TakenRecords::default(), if_empty);
+        return Ok((TakenRecords::default(), if_empty));
     }
 
-    let taken = plan.take(dir.path());
+    let taken = plan.take(dir.path())?;
     let Some(error) = &taken.problem else {
-        return (taken, if_empty);
+        return Ok((taken, if_empty));
     };
     if if_empty == IfEmpty::Local && !dir.file(STATE).exists() {
         tracing::warn!(target: LOG_TARGET, %error, "cannot use the record of an address, so an earlier server cannot be ruled out: set XDG_STATE_HOME to a writable directory outside the data directory");
     } else {
         tracing::debug!(target: LOG_TARGET, %error, "cannot use the record of an address");
     }
-    (taken, IfEmpty::Wait)
+    Ok((taken, IfEmpty::Wait))
 }
 
 /// Checks the files in `dir` that a server cannot start without, and changes nothing.

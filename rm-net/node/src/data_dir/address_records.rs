@@ -17,6 +17,7 @@ use std::io::{self, Read as _};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
 use rm_core::session::lease::{LEASE_MAX, LEASE_MIN, LeaseTerms};
@@ -25,7 +26,8 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{LOG_TARGET, first_epoch};
-use crate::sys::durable::{ExclusiveFlock, create_private_dir, found, sync_dir};
+use crate::error::StartError;
+use crate::sys::durable::{ExclusiveFlock, create_private_dir, sync_dir};
 use crate::sys::os;
 use crate::transport::Address;
 
@@ -39,6 +41,9 @@ const DIRECTORY: &str = "rmd-addresses";
 const RECORD_BYTES: usize = 256;
 /// Maximum number of files that one start examines for removal.
 const SWEEP_MAX: usize = 4_096;
+/// The number of attempts to lock a record, and the pause between two of them.
+const LOCK_ATTEMPTS: u32 = 100;
+const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Returns the user's state directory. `variable` reads the environment.
 pub fn state_home(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
@@ -118,14 +123,27 @@ pub(super) struct TakenRecords {
 
 impl RecordPlan {
     /// Reads and locks the records of a server whose data directory is `data_dir`.
-    pub(super) fn take(&self, data_dir: &Path) -> TakenRecords {
+    ///
+    /// # Errors
+    ///
+    /// Fails if a running server has one of the records. Such a server has lost its socket, but
+    /// still renews the leases of its connected clients.
+    pub(super) fn take(&self, data_dir: &Path) -> Result<TakenRecords, StartError> {
         let mut taken = TakenRecords::default();
-        if !self.addresses.is_empty()
-            && let Err(error) = self.take_into(&mut taken, data_dir)
-        {
-            taken.problem = Some(error);
+        if self.addresses.is_empty() {
+            return Ok(taken);
         }
-        taken
+
+        match self.take_into(&mut taken, data_dir) {
+            Ok(()) => {}
+            Err(source) if source.kind() == io::ErrorKind::AddrInUse => {
+                let address = Vec::from_iter(self.addresses.iter().map(Address::to_string));
+                let address = address.join(",");
+                return Err(StartError::Listen { address, source });
+            }
+            Err(error) => taken.problem = Some(error),
+        }
+        Ok(taken)
     }
 
     fn take_into(&self, taken: &mut TakenRecords, data_dir: &Path) -> io::Result<()> {
@@ -133,8 +151,10 @@ impl RecordPlan {
         let names: BTreeSet<_> = self.addresses.iter().flat_map(file_names).collect();
 
         for path in names.iter().map(|name| dir.join(name)) {
-            if let Err(error) = taken.take_file(&path) {
-                taken.problem = Some(naming(&path, &error));
+            match taken.take_file(&path) {
+                Ok(()) => {}
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
+                Err(error) => taken.problem = Some(naming(&path, &error)),
             }
         }
 
@@ -166,24 +186,12 @@ impl RecordPlan {
 
 impl TakenRecords {
     fn take_file(&mut self, path: &Path) -> io::Result<()> {
-        let file = open(path)?;
-        let bytes = read(&file)?;
-        let lock = ExclusiveFlock::try_lock(file)?;
-
-        // A server that still has the lock may still renew leases.
+        let lock = wait_for_lock(path)?;
+        let bytes = read(lock.file())?;
         let stored = parse(&bytes);
         if let Ok(Some(stored)) = &stored {
-            self.predecessors.push(match lock {
-                Some(_) => stored.at(ClockReading::now()),
-                None => stored.server,
-            });
+            self.predecessors.push(stored.at(ClockReading::now()));
         }
-
-        // Leave the locked file to that server, so that its last writes change nothing.
-        let lock = match lock {
-            Some(lock) => lock,
-            None => found(fs::remove_file(path)).and_then(|_| open_locked(path))?,
-        };
 
         // Reserve the space, but keep the content until the data directory has inherited it.
         overwrite(&lock, bytes)?;
@@ -345,7 +353,19 @@ fn open(path: &Path) -> io::Result<File> {
 
 fn open_locked(path: &Path) -> io::Result<ExclusiveFlock> {
     let lock = ExclusiveFlock::try_lock(open(path)?)?;
-    lock.ok_or_else(|| io::Error::other("another server has locked the file"))
+    let text = "an earlier server at that address has not exited";
+    lock.ok_or_else(|| io::Error::new(io::ErrorKind::AddrInUse, text))
+}
+
+/// Like [`open_locked`], but waits for a server that is exiting or is removing obsolete records.
+fn wait_for_lock(path: &Path) -> io::Result<ExclusiveFlock> {
+    for _ in 1..LOCK_ATTEMPTS {
+        match open_locked(path) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => sleep(LOCK_PAUSE),
+            outcome => return outcome,
+        }
+    }
+    open_locked(path)
 }
 
 fn read(file: &File) -> io::Result<Vec<u8>> {
@@ -382,7 +402,7 @@ fn remove_if_obsolete(path: &Path) -> io::Result<()> {
     let record = parse(&read(lock.file())?)?.map(|stored| stored.at(ClockReading::now()));
     let is_obsolete = record.is_none_or(|it| it.lease.is_none() && it.epoch < first_epoch());
 
-    // A starting server replaces a file that is locked.
+    // Another server may have removed the file, and a third may have created a new one.
     if is_obsolete && os::file::inode(&lock.metadata()?).links > 0 {
         fs::remove_file(path)?;
     }

@@ -34,12 +34,21 @@ impl Machine {
     }
 
     fn start_at(&self, address: &str, dir: &str, wait: Option<bool>) -> (Store, Option<Duration>) {
+        self.try_start(address, dir, wait).expect("usable")
+    }
+
+    fn try_start(
+        &self,
+        address: &str,
+        dir: &str,
+        wait: Option<bool>,
+    ) -> Result<(Store, Option<Duration>), StartError> {
         let plan = RecordPlan {
             state_home: Some(self.path("home/state")),
             addresses: vec![address.parse().expect("an address")],
         };
         let if_empty = IfEmpty::of(wait, &plan.addresses);
-        Store::open(FixedPath::new(self.path(dir)), LEASE, if_empty, 0, &plan).expect("usable")
+        Store::open(FixedPath::new(self.path(dir)), LEASE, if_empty, 0, &plan)
     }
 
     fn records(&self) -> Vec<PathBuf> {
@@ -174,18 +183,17 @@ fn loans_expire_only_when_a_lease_has_passed_on_both_clocks() {
 }
 
 #[test]
-fn running_predecessor_keeps_its_loans_and_cannot_change_the_new_record() {
+fn successor_does_not_start_while_its_predecessor_runs() {
     let machine = Machine::new();
-    let mut running = lend(machine.start("first").0);
-    machine.change_record(|stored| {
-        stored.server.lease = Some(LEASE_MIN);
-        (stored.written.wall, stored.written.uptime) = Default::default();
-    });
-    let (store, trusted) = machine.start("second");
-    assert_eq!(trusted, Some(LEASE_MIN));
+    let running = lend(machine.start("first").0);
+    let refused = machine.try_start(ADDRESS, "second", None).err();
+    assert!(
+        matches!(refused, Some(StartError::Listen { .. })),
+        "{refused:?}"
+    );
 
-    running.remove_borrower(CLIENT);
-    assert_eq!(machine.stored().server.epoch, store.epoch());
+    drop(running);
+    assert_eq!(machine.start("second").1, Some(LEASE));
 }
 
 #[test]
