@@ -9,6 +9,7 @@ use std::time::Duration;
 use rm_core::inspect::{MembersView, NodeRole};
 use rm_core::view::View;
 use rm_node::Transport;
+use rm_node::error::ConnectError;
 use rm_node::internal::TransportExt as _;
 use rm_node::internal::task::TaskSet;
 use tokio::time::timeout;
@@ -83,6 +84,34 @@ pub(super) async fn find_second(
 
     let found = check(survey.servers.iter());
     Ok(found.map(|found| Failure::new(Exit::USAGE, escape_text(&found.text)).hint(ADVICE)))
+}
+
+/// Fails unless at least half of `endpoints` lead to the standalone server that has answered at
+/// `reached`. A stray server would otherwise report the locks of the real service as free.
+pub(super) async fn confirm_standalone(
+    endpoints: &[String],
+    reached: String,
+    server: &MembersView,
+) -> Result<(), Failure> {
+    let endpoints = BTreeSet::from_iter(endpoints);
+    let mut missing = endpoints.len().div_ceil(2).saturating_sub(1);
+    if missing == 0 {
+        return Ok(());
+    }
+
+    let mut probes = TaskSet::default();
+    for endpoint in endpoints.into_iter().filter(|it| **it != reached).cloned() {
+        probes.spawn(async move { probe(&transport(), &endpoint, TIMEOUT).await });
+    }
+
+    let is_same = |other: &MembersView| (&other.node, other.reg) == (&server.node, server.reg);
+    while let Some(Ok(answer)) = probes.join_next().await {
+        missing -= usize::from(answer.as_ref().is_some_and(is_same));
+        if missing == 0 {
+            return Ok(());
+        }
+    }
+    Err(ConnectError::StrayServer { endpoint: reached }.into())
 }
 
 impl ServiceSurvey {

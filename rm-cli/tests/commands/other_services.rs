@@ -155,6 +155,35 @@ fn lock_names_a_stray_server_and_leaves_no_lock_there() {
 }
 
 #[test]
+fn queries_do_not_trust_a_stray_server() {
+    let stray = Daemon::start_with(&FLAGS);
+    let missing = |name| format!("unix:{}/{name}", stray.dir.path().display());
+    let endpoints = [stray.address.clone(), missing("a"), missing("b")].join(",");
+
+    for query in [
+        &["wait", "-w", "0", "x"][..],
+        &["ls"],
+        &["release", "--force", "--reason", "test", "x"],
+    ] {
+        let output = finish(rmctl(&[&["--endpoints", &endpoints], query].concat()));
+        assert_eq!(code(&output), Some(75), "{output:?}");
+        assert!(stderr(&output).contains("fewer than half"), "{output:?}");
+    }
+}
+
+#[test]
+fn queries_trust_a_server_at_half_of_the_endpoints() {
+    let server = Daemon::start_with(&FLAGS);
+    let runtime = Runtime::new().expect("a runtime");
+    let proxy = runtime.block_on(Proxy::to(&server.address));
+    let missing = format!("unix:{}/missing", server.dir.path().display());
+
+    let endpoints = format!("{},{},{missing}", server.address, proxy.endpoint);
+    let output = finish(rmctl(&["--endpoints", &endpoints, "ls"]));
+    assert_eq!(code(&output), Some(0), "{output:?}");
+}
+
+#[test]
 fn wait_if_empty_delays_the_first_grant() {
     let daemon = Daemon::start_with(&[&FLAGS[..], &["--wait-if-empty"]].concat());
     assert_ne!(
