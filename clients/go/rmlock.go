@@ -129,8 +129,8 @@ func (c *Client) Acquire(ctx context.Context, name string, options Options) (*Ho
 	return c.acquire(ctx, []string{name}, map[string]any{"name": name}, options)
 }
 
-// AcquireSemaphore is like [Client.Acquire] for options.Units units of a semaphore. Another capacity
-// is another semaphore.
+// AcquireSemaphore is like [Client.Acquire] for options.Units units of a semaphore. A name has one
+// capacity at a time.
 func (c *Client) AcquireSemaphore(ctx context.Context, name string, capacity uint64, options Options) (*Hold, error) {
 	return c.acquire(ctx, []string{name}, map[string]any{"name": name, "capacity": capacity}, options)
 }

@@ -230,7 +230,7 @@ public final class RmLock implements AutoCloseable {
       fields.put("label", quote(DEFAULT_LABEL));
     }
 
-    /** Requests one unit of a semaphore. Another capacity is another semaphore. */
+    /** Requests one unit of a semaphore. A name has one capacity at a time. */
     public static Request semaphore(String name, long capacity) {
       return new Request(name).set("capacity", String.valueOf(capacity));
     }

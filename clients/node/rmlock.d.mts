@@ -26,7 +26,7 @@ export interface LockOptions {
   signal?: AbortSignal | undefined;
 }
 
-/** Units of a semaphore. Another capacity is another semaphore. */
+/** Units of a semaphore. A name has one capacity at a time. */
 export interface SemaphoreUnits {
   /** The name of the semaphore. */
   semaphore: string;

@@ -270,10 +270,9 @@ def test_semaphore_is_shared_with_rust_across_a_restart(deployment, run, rust, l
     held(rust("capacity=4", "units=4"))
 
 
-def test_another_capacity_is_another_semaphore(run, rust):
-    held(rust("capacity=2", "units=2"))
-    assert outcome(run("once", "capacity=2", "timeout_ms=300")) == "busy"
-    assert outcome(run("once", "capacity=3")) == "released"
+def test_another_capacity_waits_for_the_semaphore(run, rust):
+    held(rust("capacity=2", "units=1"))
+    assert outcome(run("once", "capacity=3", "timeout_ms=2000")) == "busy"
 
 
 def test_invalid_request_for_a_new_kind_of_hold_is_refused(run):

@@ -130,12 +130,9 @@ def test_closed_client_rejects_requests(client, lock):
         lock.write().acquire()
 
 
-def test_two_limits_of_a_semaphore_are_logged(client, name, caplog):
+def test_limits_of_a_semaphore_take_turns(client, name):
     old, new = client.semaphore(name, 2), client.semaphore(name, 3)
-    with old.permit(), new.permit():
-        deadline = time.monotonic() + 20
-        while "2 and 3" not in caplog.text:
-            assert time.monotonic() < deadline
-            with new.permit():
-                pass
-    assert name in caplog.text
+    with old.permit(), pytest.raises(rmlock.Error, match="limit 2, not 3"):
+        new.permit(timeout=0).acquire()
+    with new.permit(3, timeout=DEADLINE):
+        pass

@@ -353,8 +353,7 @@ async fn show_covers_every_type_with_the_name_and_ls_shows_types() {
     let client = client.expect("connected");
     let lock = client.rw_lock("x");
     let _reader = lock.read().await.expect("granted");
-    let (four, five) = (client.semaphore("x", 4), client.semaphore("x", 5));
-    let _permits = (four.acquire(2).await, five.acquire(1).await);
+    let _permit = client.semaphore("x", 4).acquire_owned(2).await;
     let file = client.byte_range("x");
     let _range = file.write(0..10).await.expect("granted");
     // None of these resources is named `x`.
@@ -371,12 +370,7 @@ async fn show_covers_every_type_with_the_name_and_ls_shows_types() {
         .iter()
         .map(|line| (line["type"].clone(), line["name"].clone()))
         .collect();
-    let expected = [
-        ("rw-lock", "x"),
-        ("byte-range", "x"),
-        ("semaphore", "x#4"),
-        ("semaphore", "x#5"),
-    ];
+    let expected = [("rw-lock", "x"), ("byte-range", "x"), ("semaphore", "x#4")];
     assert_eq!(
         names,
         expected.map(|(kind, name)| (kind.into(), name.into()))

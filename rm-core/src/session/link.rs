@@ -427,7 +427,6 @@ macro_rules! driver_packet {
             | Body::Types { .. }
             | Body::Report(_)
             | Body::RenewOrphans(_)
-            | Body::Semaphore(..)
             | Body::View(_)
     };
 }

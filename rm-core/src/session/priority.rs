@@ -90,8 +90,7 @@ impl Body {
             | Self::Types { .. }
             | Self::RenewOrphans(_)
             | Self::Report(_)
-            | Self::ReportAck { .. }
-            | Self::Semaphore(..) => true,
+            | Self::ReportAck { .. } => true,
             Self::Bye { .. }
             | Self::Gone { .. }
             | Self::Hello(_)

@@ -73,6 +73,7 @@ mod members;
 mod packet_in;
 mod packet_out;
 mod scan;
+mod semaphore_limits;
 mod top;
 
 #[rustfmt::skip]

@@ -96,7 +96,7 @@ class Client:
         return GroupRequest(self._connections.main, (read, write), timeout, label)
 
     def semaphore(self, name: str | bytes, units: int) -> Semaphore:
-        """Returns the semaphore called `name`. Another number of units is another semaphore."""
+        """Returns the semaphore called `name`. A name has one number of units at a time."""
         return self._connections.main.semaphore(name, units)
 
     def path_lock(self, path: StrOrBytesPath) -> PathLock:

@@ -66,9 +66,9 @@ pub struct Semaphore {
 impl Semaphore {
     /// Returns a handle to the semaphore called `name` that has `units` units.
     ///
-    /// The underlying resource is called `name#units`, so a different number of units yields a
-    /// different semaphore (see [`SemaphoreType`]). The combined name must be at most 255 bytes
-    /// long, and `name` must not be empty.
+    /// The underlying resource is called `name#units`. A request with a different number of units
+    /// waits until the semaphore is idle (see [`SemaphoreType`]). The combined name must be at most
+    /// 255 bytes long, and `name` must not be empty.
     ///
     /// If the name is invalid, `units` is zero, or the node has reached its resource limit, every
     /// request on this handle fails with that error.

@@ -13,4 +13,5 @@ mod pool_example;
 mod random_tables;
 mod semaphore;
 mod semaphore_loans;
+mod semaphore_restart;
 mod tables;

@@ -146,14 +146,14 @@ fn a_dropped_consume_has_consumed_nothing() {
 }
 
 #[test]
-fn different_unit_count_means_a_different_semaphore() {
+fn different_unit_count_cannot_be_held_at_the_same_time() {
     let domain = domain();
     let (four, five) = (
         Semaphore::new(&domain, "x", 4),
         Semaphore::new(&domain, "x", 5),
     );
-    let _all = four.try_acquire_cached(4).expect("free");
-    assert!(five.try_acquire_cached(5).is_some());
+    let _one = four.try_acquire_cached(1).expect("free");
+    assert!(five.try_acquire_cached(1).is_none());
     assert_eq!((four.units(), five.units()), (4, 5));
     assert_eq!(four.key(), Some(&b"x#4"[..]));
 }

@@ -3,6 +3,7 @@
 mod model_basics;
 mod model_client;
 mod model_faults;
+mod model_limits;
 mod model_local;
 mod model_mutexes;
 mod model_outages;

@@ -57,11 +57,12 @@ async fn semaphore_shares_its_units_with_a_rust_client() {
 }
 
 #[test]
-fn another_capacity_is_another_semaphore() {
-    let (server, api, _dir) = start(&[]);
-    api.hold(&json!({"name": "a", "capacity": 1}));
+fn another_capacity_waits_until_the_semaphore_is_idle() {
+    let (_server, api, _dir) = start(&[]);
+    let (hold, _) = api.hold(&json!({"name": "a", "capacity": 1}));
+    assert_eq!(attempt(&api, json!({"name": "a", "capacity": 2})), 409);
+    api.delete(&hold);
     api.hold(&json!({"name": "a", "capacity": 2, "units": 2}));
-    assert!(is_free(&server));
 }
 
 #[test]

@@ -60,6 +60,11 @@ impl Lender {
                 self.detours.on_response(from, route);
                 self.closed.on_ack(from, next);
             }
+            MemberNote::Limits(announcement) => return self.on_announcement(from, &announcement),
+            MemberNote::LimitsAck(ack) => {
+                self.detours.on_response(from, route);
+                self.on_announcement_ack(now, from, &ack);
+            }
             MemberNote::Ping { epoch } => return (epoch == current).then_some(MemberNote::Pong),
             MemberNote::Pong => {
                 if self
@@ -69,6 +74,7 @@ impl Lender {
                     self.reporting.resend(from);
                     self.resend_list(from);
                     self.closed.resend(from);
+                    self.with_limits(|limits| limits.resend(from));
                 }
             }
             MemberNote::Promise(_) => {}
@@ -86,6 +92,7 @@ impl Lender {
         self.reporting.on_connected(to);
         self.resend_list(to);
         self.closed.resend(to);
+        self.with_limits(|limits| limits.resend(to));
         self.detours.on_response(to, Route::Direct);
     }
 
@@ -113,8 +120,9 @@ impl Lender {
         report.map(Body::Report).or_else(|| {
             let closed = self
                 .closed
-                .next_to_send(now, to, self.reporting.retry_interval())?;
-            Some(self.wrap(closed))
+                .next_to_send(now, to, self.reporting.retry_interval());
+            let note = closed.or_else(|| self.next_announcement(now, to))?;
+            Some(self.wrap(note))
         })
     }
 

@@ -77,7 +77,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns `true` if `order` is the [last order](Self::last_order) of any node.
     #[inline]
-    fn follows_every_request(&self, order: Order) -> bool {
+    pub(crate) fn follows_every_request(&self, order: Order) -> bool {
         let last = self.last_order();
         order.class == last.class && order.stamp == last.stamp
     }

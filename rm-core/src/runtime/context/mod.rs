@@ -3,13 +3,15 @@
 //! This file defines [`DomainContext`]. The other files define state that spans resources:
 //! [`timers`], the [`eviction`] policy, lock transactions ([`transaction`], [`transaction_state`]),
 //! the reasons for forced releases ([`release_reasons`]), the progress of a graceful shutdown
-//! ([`shutdown_report`]), the warnings about [`refusals`], and the [`exit_delay`].
+//! ([`shutdown_report`]), the warnings about [`refusals`], the [`semaphore_limits`] and the
+//! [`exit_delay`].
 
 pub(super) mod eviction;
 pub(super) mod exit_delay;
 pub(super) mod refusals;
 pub(super) mod release_reasons;
 pub(super) mod reuse;
+pub(super) mod semaphore_limits;
 pub(super) mod shutdown_report;
 pub(super) mod timers;
 pub(super) mod transaction;
@@ -28,6 +30,7 @@ use self::eviction::CacheBudget;
 use self::exit_delay::ExitDelay;
 use self::refusals::NextWarnings;
 use self::release_reasons::Reasons;
+use self::semaphore_limits::SharedLimits;
 use self::shutdown_report::ShutDownTypes;
 use self::timers::Timers;
 use self::transaction_state::DueProbes;
@@ -88,6 +91,8 @@ pub(super) struct DomainContext {
     pub(super) term: Mutex<Option<Arc<History>>>,
     /// The borrower list of a cluster member.
     pub(super) own_list: OnceLock<Arc<Mutex<OwnList>>>,
+    /// The decisions about which limit of each semaphore this root lends.
+    pub(super) limits: SharedLimits,
     /// On a cluster member, the time until which this node may lend, in nanoseconds.
     pub(super) good_until: AtomicU64,
     /// Whether any request has had to wait because this node's cluster membership (`good_until`)

@@ -28,6 +28,7 @@ use crate::runtime::table::erased::{
     AnyTable, FreezeLoans, IsAssignedHere, LenderTable, RemovedLedger, StoreLedger,
 };
 use crate::runtime::table::shard::{Shard, ShardEntry};
+use crate::semaphore_limits::{CloseRequest, Limits, Verdict};
 use crate::sync::{Mutex, Ordering};
 use crate::time::Time;
 use crate::value::Value;
@@ -51,6 +52,23 @@ impl Domain {
     /// before it sends the loan to the debtor.
     pub(crate) fn list_borrowers(&self) -> Arc<Mutex<OwnList>> {
         Arc::clone(self.context().own_list.get_or_init(Arc::default))
+    }
+
+    /// Calls `f` with the decisions about the limits of semaphores.
+    pub(crate) fn with_limits<R>(&self, f: impl FnOnce(&mut Limits) -> R) -> R {
+        self.context().with_limits(f)
+    }
+
+    /// Answers another member's request to close a semaphore.
+    pub(crate) fn on_close_request(&self, request: &CloseRequest) -> Verdict {
+        let type_id = self.with_limits(|limits| limits.type_id());
+        let table = type_id.and_then(|type_id| self.table(type_id));
+        table.map_or(Verdict::Undecided, |table| table.on_close_request(request))
+    }
+
+    /// Carries out the decisions about limits without waiting for the timer.
+    pub(crate) fn run_due_limits(&self) {
+        self.each(|table| table.run_due_limits());
     }
 
     /// Returns the resources that `debtor` has borrowed or requested, or `None` if there are more

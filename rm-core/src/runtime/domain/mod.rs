@@ -227,6 +227,7 @@ impl Domain {
             routes: Mutex::new(Routes::default()),
             term: Mutex::new(None),
             own_list: OnceLock::new(),
+            limits: Default::default(),
             good_until: AtomicU64::new(u64::MAX),
             has_suspended: AtomicBool::new(false),
             ended: Arc::new(EndedSessions::new()),
@@ -270,6 +271,10 @@ impl Domain {
         assert_registrable(&resource_type);
         let table = Arc::new(Table::new(resource_type, Arc::clone(self.context())));
         let id = table.kind_id();
+        if T::IS_POOL {
+            let table: Weak<Table<T>> = Arc::downgrade(&table);
+            self.context().limits.set_table(id, table);
+        }
 
         let shared = match &mut self.0 {
             Reference::User(user) => Arc::get_mut(user).map(|user| &mut user.types),

@@ -48,7 +48,9 @@ impl<T: ResourceType> CompactLedger<T> {
         policy: Policy,
     ) -> Owner<T> {
         let settings = Arc::clone(&context.owner_settings);
-        Owner::restore(settings, capital, context.epoch(), &self.owner).with_policy(policy)
+        let mut owner = Owner::restore(settings, capital, context.epoch(), &self.owner);
+        owner.forget_permission();
+        owner.with_policy(policy)
     }
 
     /// Returns `true` if the debtor uses the resource or is waiting for it, as selected by

@@ -78,6 +78,9 @@ impl<T: ResourceType> Resource<T> {
         if matches!(decoded, Message::Recall { .. }) {
             self.note_unused(inner);
         }
+        if let Message::Busy { order, .. } = decoded {
+            self.note_busy(inner, from, order);
+        }
 
         let is_confirmation = matches!(decoded, Message::Claimed(_));
         let result = inner.owner.on_message(now, origin, decoded, &mut inner.fx);

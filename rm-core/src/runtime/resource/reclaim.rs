@@ -199,19 +199,20 @@ impl<T: ResourceType> Resource<T> {
             (!owner.is_kept_by_value()).then_some(peer)
         };
 
-        // Another debtor's requests must not fill the send window of a slow debtor.
-        let context = &self.context;
-        let can_receive =
-            |&peer: &PeerId| !context.unresponsive.has(peer) && context.host.has_room(peer);
-
         let mut is_sent = false;
         self.input_unused(|inner, _| {
             let peer = debtor.or_else(|| any_debtor(&inner.owner));
-            if let Some(peer) = peer.filter(can_receive) {
+            if let Some(peer) = peer.filter(|&peer| self.can_receive_recall(peer)) {
                 is_sent = inner.owner.recall_if_idle(peer, number, &mut inner.fx);
             }
         });
         is_sent
+    }
+
+    /// Returns `true` if `debtor` may be sent an idle recall. Another debtor's requests must not
+    /// fill the send window of a slow debtor.
+    pub(super) fn can_receive_recall(&self, debtor: PeerId) -> bool {
+        !self.context.unresponsive.has(debtor) && self.context.host.has_room(debtor)
     }
 
     /// Queues the messages that return unused credit to the creditor. The caller flushes the send

@@ -23,6 +23,7 @@ use crate::runtime::resource::loans::Lent;
 use crate::runtime::routing::node_event::NodeEvent;
 use crate::runtime::routing::routes::{Connect, LeaseReview};
 use crate::runtime::stats::totals::Totals;
+use crate::semaphore_limits::{CloseRequest, Verdict};
 use crate::session::hold_query::HoldState;
 use crate::session::packet::Item;
 use crate::time::Time;
@@ -30,7 +31,7 @@ use crate::time::Time;
 /// A table of any resource type. Message handling uses this interface because it does not know the
 /// credit type.
 pub(in crate::runtime) trait AnyTable:
-    AnyInspect + AnyLeases + AnyPermit + AnyRelease + AnyWaits + LenderTable + Send + Sync
+    AnyInspect + AnyLeases + AnyLimits + AnyPermit + AnyRelease + AnyWaits + LenderTable + Send + Sync
 {
     fn as_any(&self) -> &dyn Any;
     /// Passes a peer's message to its resource. `now` is the message's arrival time, if known.
@@ -188,6 +189,14 @@ pub(in crate::runtime) trait AnyLeases {
     fn lend_above(&self, last: LoanId);
     /// Creates the resource `key` from its saved state. Returns `false` if the state is invalid.
     fn load(&self, key: &ResourceKey, saved: &[(PeerId, Item)]) -> bool;
+}
+
+/// The type-erased table operations for the limits of semaphores.
+pub(in crate::runtime) trait AnyLimits {
+    /// Answers a request to close a semaphore.
+    fn on_close_request(&self, request: &CloseRequest) -> Verdict;
+    /// Carries out the decisions that are due immediately.
+    fn run_due_limits(&self);
 }
 
 /// The type-erased table operations for forced release.

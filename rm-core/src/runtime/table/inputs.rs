@@ -25,7 +25,7 @@ use crate::runtime::routing::fragments;
 use crate::runtime::routing::node_event::NodeEvent;
 use crate::runtime::routing::routes::{Adoption, Connect};
 use crate::runtime::stats::totals::Totals;
-use crate::runtime::table::erased::AnyTable;
+use crate::runtime::table::erased::{AnyLimits as _, AnyTable};
 use crate::runtime::table::shard::{Shard, ShardEntry};
 use crate::session::packet::Item;
 use crate::sync::Ordering;
@@ -76,6 +76,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
             return Ok(());
         }
         if self.take_last_return(now, from, &item) || self.answer_first_read(from, &item) {
+            self.run_due_limits();
             return Ok(());
         }
 
@@ -118,6 +119,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
         if is_request {
             self.free_capacity(from, admission);
         }
+        self.run_due_limits();
         Ok(())
     }
 

@@ -27,6 +27,7 @@ mod leases;
 pub(super) mod pagination;
 pub(super) mod quota;
 mod reclaim;
+mod semaphore_limits;
 pub(super) mod shard;
 
 use core::cell::Cell;
@@ -311,8 +312,11 @@ impl<T: ResourceType> Table<T> {
         T::PROTECTS_VALUE && self.context.host.is_new_name(self.kind_id(), key)
     }
 
-    /// Tells the host that the resource `key` was evicted, if `owner` leaves no state behind.
+    /// Reports that the resource `key` was evicted, if `owner` leaves no state behind.
     fn forget_name(&self, key: &ResourceKey, owner: &Owner<T>) {
+        if T::IS_POOL && owner.is_root() && owner.is_idle() {
+            self.on_evicted(key);
+        }
         if T::PROTECTS_VALUE && owner.is_root() && owner.is_idle() && !self.context.is_shut() {
             self.context.host.forget_name(self.kind_id(), key);
         }

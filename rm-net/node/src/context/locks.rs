@@ -126,8 +126,8 @@ macro_rules! lock_constructors {
         /// Returns a handle to the semaphore called `name`, with a capacity of `units`. An invalid
         /// name is reported by the first request.
         ///
-        /// The capacity is part of the semaphore's identity, so all users of a semaphore must pass
-        /// the same `units`. Clients that hold units under different capacities log a warning.
+        /// A name has one capacity at a time. A request with other `units` waits until the
+        /// semaphore is idle.
         ///
         /// ```
         /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {

@@ -233,7 +233,6 @@ const fn is_out_of_band(body: &Body) -> bool {
             | Body::Look(_)
             | Body::Report(_)
             | Body::RenewOrphans(_)
-            | Body::Semaphore(..)
             | Body::ReportAck { .. }
             | Body::View(_)
     )

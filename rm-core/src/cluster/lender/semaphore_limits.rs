@@ -1,0 +1,53 @@
+//! The lender's part in giving each semaphore's name [one limit](crate::semaphore_limits).
+
+use super::Lender;
+use crate::handover::report::MemberNote;
+use crate::semaphore_limits::{Announcement, AnnouncementAck, Limits};
+use crate::time::Time;
+use crate::view::RootId;
+
+impl Lender {
+    pub(super) fn with_limits<R>(&self, f: impl FnOnce(&mut Limits) -> R) -> Option<R> {
+        let domain = self.domain.upgrade().filter(|_| !self.is_over)?;
+        Some(domain.with_limits(f))
+    }
+
+    /// Tells the limits once this member knows all its loans in the current view.
+    pub(super) fn check_recovered(&self, now: Time) {
+        if self.is_active() && self.history.grace(now).is_zero() {
+            self.with_limits(|limits| {
+                // A member without the type has no entries for the semaphores that it stores.
+                if limits.type_id().is_some() || !self.stores_loans(now) {
+                    limits.on_recovered();
+                }
+            });
+        }
+    }
+
+    pub(super) fn next_announcement(&self, now: Time, to: RootId) -> Option<MemberNote> {
+        let interval = self.reporting.retry_interval();
+        let announcement = self.with_limits(|limits| limits.next_announcement(now, to, interval));
+        Some(MemberNote::Limits(Box::new(announcement??)))
+    }
+
+    pub(super) fn on_announcement(
+        &self,
+        from: RootId,
+        announcement: &Announcement,
+    ) -> Option<MemberNote> {
+        let domain = self.domain.upgrade()?;
+        let mut ack = domain.with_limits(|limits| limits.on_announcement(from, announcement))?;
+
+        let requests = announcement.requests.iter();
+        ack.verdicts = requests.map(|it| domain.on_close_request(it)).collect();
+        domain.run_due_limits();
+        Some(MemberNote::LimitsAck(Box::new(ack)))
+    }
+
+    pub(super) fn on_announcement_ack(&self, now: Time, from: RootId, ack: &AnnouncementAck) {
+        if let Some(domain) = self.domain.upgrade() {
+            domain.with_limits(|limits| limits.on_ack(now, from, ack));
+            domain.run_due_limits();
+        }
+    }
+}

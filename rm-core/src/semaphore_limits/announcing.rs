@@ -1,0 +1,419 @@
+//! The announcement of a root's semaphores to the other members.
+//!
+//! The entries and withdrawals form a log, and each member has a position in it. A new view resets
+//! all positions. A cluster that has never had a semaphore sends nothing.
+
+use core::mem;
+use core::time::Duration;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use super::rivals::Ticket;
+use super::{
+    ANNOUNCED_MAX, Announcement, AnnouncementAck, LimitId, Limits, Progress, REQUESTS_MAX, Serial,
+    Verdict,
+};
+use crate::id::{ResourceKey, TypeId};
+use crate::time::Time;
+use crate::view::{Member, RootId, View};
+
+/// How long a first use waits for a member, unless a sixteenth of the lease is shorter. A `try`
+/// request waits at least twice as long.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Maximum number of unacknowledged withdrawals. A member that misses one keeps a stale record.
+pub(super) const WITHDRAWALS_MAX: usize = 1 << 16;
+
+/// This root's view of the other members.
+#[derive(Debug, Default)]
+pub(super) struct Members {
+    /// The type of the semaphores, if this node has it.
+    type_id: Option<TypeId>,
+    view: Option<Arc<View>>,
+    peers: BTreeMap<RootId, Peer>,
+    withdrawals: VecDeque<(Serial, LimitId)>,
+    /// Whether any member is known to have had a semaphore.
+    is_exchanging: bool,
+    /// Whether every semaphore that may have a loan from this root has an entry.
+    is_complete: bool,
+    /// Whether a message may have become due since the last [`Limits::take_news`].
+    has_news: bool,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    health: Health,
+    /// The member has acknowledged the log before this position.
+    next: Serial,
+    /// Whether the member has acknowledged that this root's list is complete.
+    has_complete_list: bool,
+    flight: Option<Flight>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Health {
+    #[default]
+    Responsive,
+    /// The member is skipped, unless it answers by this time.
+    Awaited(Time),
+    /// The member is skipped until it answers.
+    Unresponsive,
+    /// The member runs a release without this rule. It counts as having no semaphores.
+    Unsupported,
+}
+
+/// An unacknowledged announcement.
+#[derive(Debug)]
+struct Flight {
+    announcement: Announcement,
+    /// The entry of each added semaphore.
+    serials: Vec<Serial>,
+    /// The log position after the announcement.
+    end: Serial,
+    /// The ticket of each close request.
+    tickets: Vec<Ticket>,
+    send_at: Time,
+}
+
+impl Members {
+    pub(super) fn has_peers(&self) -> bool {
+        self.supporting().next().is_some()
+    }
+
+    /// Returns the root of `key`, unless that is this node.
+    pub(super) fn other_root(&self, key: &ResourceKey) -> Option<RootId> {
+        let root = self.view.as_ref()?.root_id(self.type_id?, key)?;
+        self.peers.contains_key(&root).then_some(root)
+    }
+
+    pub(super) fn is_unsupported(&self, member: RootId) -> bool {
+        let peer = self.peers.get(&member);
+        peer.is_some_and(|peer| peer.health == Health::Unsupported)
+    }
+
+    pub(super) const fn start_exchange(&mut self) {
+        self.has_news |= !mem::replace(&mut self.is_exchanging, true);
+    }
+
+    pub(super) fn on_news(&mut self) {
+        self.is_exchanging = true;
+        self.has_news |= !self.peers.is_empty();
+    }
+
+    pub(super) fn log_withdrawal(&mut self, position: Serial, id: LimitId) {
+        if self.has_peers() {
+            if self.withdrawals.len() == WITHDRAWALS_MAX {
+                self.withdrawals.pop_front();
+            }
+            self.withdrawals.push_back((position, id));
+            self.on_news();
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn withdrawals(&self) -> usize {
+        self.withdrawals.len()
+    }
+
+    fn withdrawals_from(&self, next: Serial) -> impl Iterator<Item = &(Serial, LimitId)> {
+        let first = self.withdrawals.partition_point(|&(at, _)| at < next);
+        self.withdrawals.range(first..)
+    }
+
+    fn supporting(&self) -> impl Iterator<Item = (&RootId, &Peer)> {
+        let peers = self.peers.iter();
+        peers.filter(|(_, peer)| peer.health != Health::Unsupported)
+    }
+
+    /// Returns the log position before which every responsive member has answered.
+    fn answered(&self) -> Serial {
+        let peers = self.supporting().map(|(_, peer)| peer);
+        let awaited = peers.filter(|peer| peer.health != Health::Unresponsive);
+        awaited.map(|peer| peer.next).min().unwrap_or(Serial::MAX)
+    }
+
+    fn epoch(&self) -> u32 {
+        self.view.as_ref().map_or(0, |view| view.epoch())
+    }
+}
+
+impl Limits {
+    /// Records the type of the semaphores.
+    pub(crate) const fn set_type(&mut self, type_id: TypeId) {
+        self.members.type_id = Some(type_id);
+    }
+
+    pub(crate) const fn type_id(&self) -> Option<TypeId> {
+        self.members.type_id
+    }
+
+    /// Returns `true` if this member announces its list in each view.
+    pub(crate) const fn is_exchanging(&self) -> bool {
+        self.members.is_exchanging
+    }
+
+    /// Declares the types of a predecessor's ledgers. If they include a semaphore, no member may
+    /// assume that the cluster has none, although it has no entry until its ledger is restored.
+    pub(crate) fn expect_ledgers(&mut self, mut types: impl Iterator<Item = TypeId>) {
+        if types.any(|type_id| Some(type_id) == self.members.type_id) {
+            self.members.start_exchange();
+        }
+    }
+
+    /// Returns `true` if a message for another member may have become due since the last call.
+    pub(crate) fn take_news(&mut self) -> bool {
+        mem::take(&mut self.members.has_news)
+    }
+
+    /// Adopts a new view. Call this after the root has stopped lending the moved resources.
+    pub(crate) fn adopt(&mut self, me: RootId, view: &Arc<View>) {
+        let former_epoch = self.members.epoch();
+        let former = mem::take(&mut self.members.peers);
+        let others = view.members().iter().map(Member::id).filter(|&id| id != me);
+        let peer = |id| Peer {
+            health: match former.get(&id).map(|peer| peer.health) {
+                Some(Health::Awaited(_)) | None => Health::Responsive,
+                Some(health) => health,
+            },
+            ..Peer::default()
+        };
+        self.members.peers = others.map(|id| (id, peer(id))).collect();
+        self.members.view = Some(Arc::clone(view));
+        self.members.withdrawals.clear();
+        self.members.is_complete = false;
+        self.records.adopt(view);
+
+        // A moved semaphore may have loans that its new root does not know yet.
+        let root_of = |key| view.root_id(self.members.type_id?, key);
+        let entries = self.entries.iter();
+        let moved = entries.filter(|(_, entry)| root_of(&entry.key) != Some(me));
+        for serial in Vec::from_iter(moved.map(|(&serial, _)| serial)) {
+            let id = self.remove(serial);
+            self.records.insert(id, former_epoch);
+        }
+
+        self.restart_requests();
+        self.finish_announcements();
+    }
+
+    /// Handles the first part of a member's report. `is_exchanging` is that member's
+    /// [`is_exchanging`](Self::is_exchanging), or `None` if its release lacks the rule.
+    pub(crate) fn on_report(&mut self, from: RootId, is_exchanging: Option<bool>) {
+        match (is_exchanging, self.members.peers.get_mut(&from)) {
+            (Some(true), _) => self.members.start_exchange(),
+            (None, Some(peer)) if peer.health != Health::Unsupported => {
+                (peer.health, peer.flight) = (Health::Unsupported, None);
+                self.restart_requests();
+                self.finish_announcements();
+            }
+            _ => {}
+        }
+    }
+
+    /// Records that all members have reported in this view, and that this root knows all its loans.
+    pub(crate) fn on_recovered(&mut self) {
+        if !mem::replace(&mut self.members.is_complete, true) {
+            self.members.has_news |= self.members.is_exchanging;
+            self.review_lists();
+        }
+    }
+
+    /// Makes this member informed if all lists are complete.
+    pub(super) fn review_lists(&mut self) {
+        let (members, epoch) = (&self.members, self.members.epoch());
+        let has_list = |(&member, _)| self.records.has_complete_list(member, epoch);
+        let has_lists = !members.is_exchanging || members.supporting().all(has_list);
+        if members.is_complete && has_lists {
+            let was_informed = self.records.is_informed();
+            self.records.on_complete(epoch);
+            if !was_informed {
+                self.finish_announcements();
+            }
+        }
+    }
+
+    /// Returns the announcement to send to member `to` now, if any. An unacknowledged announcement
+    /// is retransmitted after `interval`.
+    pub(crate) fn next_announcement(
+        &mut self,
+        now: Time,
+        to: RootId,
+        interval: Duration,
+    ) -> Option<Announcement> {
+        let peer = self.members.peers.get(&to)?;
+        if now < self.send_time(to, peer)? {
+            return None;
+        }
+
+        let flight = self.members.peers.get_mut(&to)?.flight.take();
+        let flight = flight.unwrap_or_else(|| self.new_flight(now, to));
+        let lease = self.members.view.as_ref()?.lease().length();
+        let peer = self.members.peers.get_mut(&to)?;
+        if peer.health == Health::Responsive {
+            peer.health = Health::Awaited(now.after(ANSWER_TIMEOUT.min(lease / 16)));
+        }
+
+        let flight = peer.flight.insert(flight);
+        flight.send_at = now.after(interval);
+        Some(flight.announcement.clone())
+    }
+
+    fn send_time(&self, to: RootId, peer: &Peer) -> Option<Time> {
+        if !self.members.is_exchanging || peer.health == Health::Unsupported {
+            return None;
+        }
+        if let Some(flight) = &peer.flight {
+            return Some(flight.send_at);
+        }
+
+        let is_behind = self.entries.range(peer.next..).next().is_some()
+            || self.members.withdrawals_from(peer.next).next().is_some()
+            || (self.members.is_complete && !peer.has_complete_list);
+        let is_due = is_behind || peer.health == Health::Unresponsive;
+        let immediate = is_due.then_some(Time::ZERO);
+        immediate.or_else(|| self.next_request_time(Some(to)))
+    }
+
+    fn new_flight(&mut self, now: Time, to: RootId) -> Flight {
+        let due = core::iter::from_fn(|| self.take_request(now, Some(to)));
+        let (tickets, requests) = due.take(REQUESTS_MAX).unzip();
+        let number = self.new_serial();
+
+        let next = self.members.peers[&to].next;
+        let entries = || self.entries.range(next..);
+        let withdrawals = || self.members.withdrawals_from(next);
+        let omitted = [
+            entries().nth(ANNOUNCED_MAX).map(|(&at, _)| at),
+            withdrawals().nth(ANNOUNCED_MAX).map(|&(at, _)| at),
+        ];
+        let end = omitted.into_iter().flatten().min().unwrap_or(number);
+
+        let added = entries().take_while(|&(&at, _)| at < end);
+        let (serials, added) = added.map(|(&at, entry)| (at, entry.id)).unzip();
+        let withdrawn = withdrawals().take_while(|&&(at, _)| at < end);
+        let announcement = Announcement {
+            number,
+            epoch: self.members.epoch(),
+            withdrawn: withdrawn.map(|&(_, id)| id).collect(),
+            added,
+            is_complete: self.members.is_complete && end == number,
+            requests,
+        };
+        Flight {
+            announcement,
+            serials,
+            end,
+            tickets,
+            send_at: now,
+        }
+    }
+
+    /// Handles the answer of member `from`.
+    pub(crate) fn on_ack(&mut self, now: Time, from: RootId, ack: &AnnouncementAck) {
+        let is_answered = |flight: &mut Flight| flight.announcement.number == ack.number;
+        let peer = self.members.peers.get_mut(&from);
+        let Some((flight, peer)) = peer.and_then(|it| Some((it.flight.take_if(is_answered)?, it)))
+        else {
+            return;
+        };
+
+        let answered = flight.serials.len().min(ack.answered as usize);
+        let (answered, unanswered) = flight.serials.split_at(answered);
+        peer.health = Health::Responsive;
+        peer.next = unanswered.first().copied().unwrap_or(flight.end);
+        peer.has_complete_list |= flight.announcement.is_complete;
+
+        let oldest = self.members.supporting().map(|(_, peer)| peer.next).min();
+        let withdrawals = &mut self.members.withdrawals;
+        withdrawals.drain(..withdrawals.partition_point(|&(at, _)| Some(at) < oldest));
+
+        let verdicts = ack.verdicts.iter().copied();
+        let verdicts = verdicts.chain(core::iter::repeat(Verdict::Undecided));
+        let outcomes = flight.tickets.into_iter().zip(verdicts);
+        self.on_siblings(answered, ack);
+        outcomes.for_each(|(ticket, verdict)| self.on_verdict(now, ticket, verdict));
+        self.finish_announcements();
+    }
+
+    /// Adds the rivals that a member has reported for the entries `answered`, which are sorted.
+    fn on_siblings(&mut self, answered: &[Serial], ack: &AnnouncementAck) {
+        for sibling in &ack.siblings {
+            let serials = self.entries_of(sibling.name).map(|(_, serial)| serial);
+            let serials = serials.filter(|serial| answered.binary_search(serial).is_ok());
+            for serial in Vec::from_iter(serials) {
+                self.add_rival(serial, sibling.limit);
+            }
+        }
+
+        for serial in answered.iter().filter(|_| ack.is_informed) {
+            if let Some(entry) = self.entries.get_mut(serial)
+                && entry.progress == Progress::Started
+            {
+                entry.progress = Progress::Checked;
+            }
+        }
+    }
+
+    /// Makes the unacknowledged announcement for member `to` due immediately.
+    pub(crate) fn resend(&mut self, to: RootId) {
+        let peer = self.members.peers.get_mut(&to);
+        if let Some(flight) = peer.and_then(|peer| peer.flight.as_mut()) {
+            flight.send_at = Time::ZERO;
+        }
+    }
+
+    /// Skips the members whose answer is overdue. Call this at [`next_tick`](Self::next_tick).
+    pub(crate) fn on_tick(&mut self, now: Time) {
+        let mut is_any_overdue = false;
+        for peer in self.members.peers.values_mut() {
+            if matches!(peer.health, Health::Awaited(until) if until <= now) {
+                peer.health = Health::Unresponsive;
+                is_any_overdue = true;
+            }
+        }
+
+        if is_any_overdue {
+            self.finish_announcements();
+        }
+    }
+
+    /// Returns the next time at which a message or an answer is due.
+    pub(crate) fn next_tick(&self) -> Option<Time> {
+        let times = self.members.peers.iter().flat_map(|(&id, peer)| {
+            let timeout = match peer.health {
+                Health::Awaited(until) => Some(until),
+                Health::Responsive | Health::Unresponsive | Health::Unsupported => None,
+            };
+            [self.send_time(id, peer), timeout]
+        });
+        times.flatten().min()
+    }
+
+    fn finish_announcements(&mut self) {
+        let answered = self.announcing.range(..self.members.answered());
+        for serial in Vec::from_iter(answered.copied()) {
+            self.finish_announcement(serial);
+        }
+    }
+
+    /// Ends the announcement of an entry, if enough members have answered.
+    pub(super) fn finish_announcement(&mut self, serial: Serial) {
+        let is_answered = serial < self.members.answered();
+        let is_informed = self.records.is_informed();
+        let entry = self.entry(serial);
+        if !is_answered || !(is_informed || entry.progress == Progress::Checked) {
+            return;
+        }
+        entry.progress = Progress::Done;
+        let id = entry.id;
+        self.announcing.remove(&serial);
+
+        // This member answers last, because it may only now have become informed.
+        for sibling in Vec::from_iter(self.siblings(id)) {
+            self.add_rival(serial, sibling.limit);
+        }
+        if self.entries.contains_key(&serial) {
+            self.open_if_ready(serial);
+        }
+    }
+}
