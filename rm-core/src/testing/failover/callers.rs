@@ -123,6 +123,8 @@ pub(super) struct HoldRecord<T: ResourceType> {
     pub(super) resource: usize,
     pub(super) credit: T::Credit,
     pub(super) classes: Classes,
+    /// When the hold was granted, before any conversion.
+    pub(super) since: Time,
     /// The latest deadline that the hold has had, on the holder's clock.
     pub(super) promised: Cell<Time>,
     /// The process's loan while the hold was last valid. It is tracked only after a release with
@@ -239,7 +241,7 @@ impl<T: ResourceType> PendingCall<T> {
                 if !self.is_bounded {
                     stage.out.counts.on_wait(stage.now.since(self.since));
                 }
-                let record = HoldRecord::new(self.resource, self.credit, self.classes);
+                let record = HoldRecord::new(self.resource, self.credit, self.classes, stage.now);
                 begin(name, held, record, true, local, stage).map(Caller::Holding)
             }
             (Err(AcquireError::Busy { holders }), Some(since)) => {
@@ -398,11 +400,12 @@ fn begin<T: ResourceType>(
 }
 
 impl<T: ResourceType> HoldRecord<T> {
-    fn new(resource: usize, credit: T::Credit, classes: Classes) -> Self {
+    fn new(resource: usize, credit: T::Credit, classes: Classes, since: Time) -> Self {
         Self {
             resource,
             credit,
             classes,
+            since,
             promised: Cell::new(Time::ZERO),
             loan: Cell::default(),
         }

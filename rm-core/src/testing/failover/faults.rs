@@ -515,7 +515,12 @@ impl Faults {
 
     /// Ends all faults and restarts all stopped processes.
     pub(super) fn heal<T: ResourceType>(&mut self, world: &mut World<T>) -> Result<(), Fault> {
-        let lasting = [Extra::MixedTypes, Extra::SlowHandovers, Extra::NarrowLinks];
+        let lasting = [
+            Extra::MixedTypes,
+            Extra::SlowHandovers,
+            Extra::NarrowLinks,
+            Extra::LostAnnouncements,
+        ];
         world.plan.extras.retain(|extra| !lasting.contains(extra));
         for (_, cure) in core::mem::take(&mut self.follow_ups) {
             run_follow_up(world, cure)?;

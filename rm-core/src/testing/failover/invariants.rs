@@ -31,7 +31,10 @@ const CLAIMS_TIMEOUT: Duration = Duration::from_secs(5);
 impl<T: ResourceType> World<T> {
     /// Checks the invariants that must hold at all times.
     pub(super) fn check(&mut self) -> Result<(), Fault> {
-        self.check_holds()?;
+        self.note_late_answers();
+        if self.check_holds()? {
+            self.out.count("overlap of limits");
+        }
         self.check_closed_loans()?;
         if self.plan.has(Extra::OrderlyChanges) && self.plan.keeps_holds {
             self.check_no_hold_is_lost()?;
@@ -125,7 +128,8 @@ impl<T: ResourceType> World<T> {
     }
 
     /// Checks that no two holds on the same resource conflict before their promised deadlines.
-    fn check_holds(&self) -> Result<(), Fault> {
+    /// Returns `true` if two limits of a semaphore have an excused overlap.
+    fn check_holds(&self) -> Result<bool, Fault> {
         let mut holds = SmallVec::<[((usize, usize), &HoldRecord<T>); 12]>::new();
         for process in &self.processes {
             let callers = process.live.iter().flat_map(|live| &live.callers);
@@ -139,8 +143,10 @@ impl<T: ResourceType> World<T> {
             }
         }
 
+        let (has_limits, mut has_overlap) = (self.plan.has(Extra::TwoLimits), false);
         for (index, one) in holds.iter().enumerate() {
             for other in &holds[..index] {
+                has_overlap |= has_limits && self.check_one_limit(one.1, other.1)?;
                 let resource = one.1.resource;
                 let capital = self.oracle.capital(resource);
                 if other.1.resource == resource
@@ -154,7 +160,7 @@ impl<T: ResourceType> World<T> {
                 }
             }
         }
-        Ok(())
+        Ok(has_overlap)
     }
 
     /// Checks that every running process wakes a holder that awaits notifications when the holder's

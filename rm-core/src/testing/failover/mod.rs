@@ -26,6 +26,7 @@ mod releases;
 mod report;
 mod revocations;
 mod short_lived;
+mod two_limits;
 mod world;
 
 use core::fmt;

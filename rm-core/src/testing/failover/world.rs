@@ -15,6 +15,7 @@ use super::network::{Arrival, ConnectionEvent, Network};
 use super::plan::{LEASE, Plan};
 use super::process::{Disk, FIRST_EPOCH, Input, Process, Requests};
 use super::releases::ClosedLoan;
+use super::two_limits::add_limits;
 use super::{Extra, Kind};
 use crate::credit::Credit as _;
 use crate::id::{NodeId, ResourceKey};
@@ -57,6 +58,8 @@ pub(super) struct World<T: ResourceType> {
     /// For each process and resource, the borrowed credit and the local time until which it is
     /// valid.
     pub(super) trusted: Vec<Vec<(T::Credit, Time)>>,
+    /// The time until which a hold may start although another limit of its name is held.
+    pub(super) overlaps_until: Time,
     pub(super) is_closing: bool,
     pub(super) last_view: Option<View>,
     /// The time at which `last_view` was written.
@@ -68,15 +71,7 @@ pub(super) struct World<T: ResourceType> {
 
 impl<T: ResourceType> World<T> {
     pub(super) fn new(plan: Plan<T>, mut random: Random, is_traced: bool) -> Self {
-        let mut names = BTreeSet::new();
-        let keys = (0..plan.resources).map(|_| {
-            let mut name = format!("r{}", random.below(1_000_000));
-            while !names.insert(name.clone()) {
-                name.push('x');
-            }
-            ResourceKey::new(name.as_bytes()).expect("a short name")
-        });
-        let keys: Vec<_> = keys.collect();
+        let keys = random_keys(&plan, &mut random);
         let capitals = keys.iter().map(|key| plan.resource_type.capital(key));
         let oracle = Oracle::new(capitals.collect());
         let count = plan.members + plan.clients;
@@ -132,6 +127,7 @@ impl<T: ResourceType> World<T> {
             closed_loans: Vec::new(),
             released: BTreeSet::new(),
             requests: Vec::new(),
+            overlaps_until: Time::ZERO,
             is_closing: false,
             last_view: None,
             view_since: Time::ZERO,
@@ -159,6 +155,7 @@ impl<T: ResourceType> World<T> {
             faults.strike(self)?;
         }
         faults.heal(self)?;
+        self.outlast_overlaps()?;
         self.settle()
     }
 
@@ -438,6 +435,7 @@ impl<T: ResourceType> World<T> {
     pub(super) fn carry(&mut self, index: usize) {
         for out in core::mem::take(&mut self.out.list) {
             match out {
+                _ if self.is_lost_announcement(&out) => {}
                 Out::Connect(id, root) => {
                     let Some(to) = self.process_of(root) else {
                         continue;
@@ -469,4 +467,22 @@ impl<T: ResourceType> World<T> {
             }
         }
     }
+}
+
+/// Returns distinct names for the resources of `plan`.
+fn random_keys<T: ResourceType>(plan: &Plan<T>, random: &mut Random) -> Vec<ResourceKey> {
+    let mut names = BTreeSet::new();
+    let keys = (0..plan.resources).map(|_| {
+        let mut name = format!("r{}", random.below(1_000_000));
+        while !names.insert(name.clone()) {
+            name.push('x');
+        }
+        ResourceKey::new(name.as_bytes()).expect("a short name")
+    });
+
+    let mut keys: Vec<_> = keys.collect();
+    if plan.has(Extra::TwoLimits) {
+        add_limits(plan, &mut keys);
+    }
+    keys
 }

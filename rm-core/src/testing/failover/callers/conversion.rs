@@ -94,7 +94,12 @@ impl<T: ResourceType> Conversion<T> {
         let is_new_token = !is_reduced || held.fence() != self.former_token;
         stage.out.count("conversion");
 
-        let record = HoldRecord::new(former.resource, self.target, self.target_classes);
+        let record = HoldRecord::new(
+            former.resource,
+            self.target,
+            self.target_classes,
+            former.since,
+        );
         record.promised.set(former.promised.get());
         begin(name, held, record, is_new_token, local, stage).map(resume)
     }
