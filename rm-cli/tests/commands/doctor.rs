@@ -163,14 +163,17 @@ fn name_warnings(daemon: &Daemon) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn two_limits_of_a_semaphore_are_reported_while_both_are_held() {
+async fn limit_that_waits_for_another_is_reported() {
     let daemon = Daemon::start();
     let client = connect(&daemon.address, "job").await;
     let old = client.semaphore("slots", 2).acquire_owned(1).await;
-    let _new = client.semaphore("slots", 3).acquire_owned(1).await;
+    let new = tokio::spawn(client.semaphore("slots", 3).acquire_owned(1).into_future());
+    until("the doctor warns", || !name_warnings(&daemon).is_empty()).await;
     let warnings = name_warnings(&daemon);
     assert!(warnings[0].contains("'slots'") && warnings[0].contains("2 and 3"));
+
     drop(old);
+    let _new = new.await;
     assert_eq!(name_warnings(&daemon), [""; 0]);
 }
 

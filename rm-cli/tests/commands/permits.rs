@@ -1,7 +1,7 @@
 //! Tests of `rmctl lock --permits`.
 
 use rm_test_support::cli::Daemon;
-use rm_test_support::net::connect;
+use rm_test_support::net::{connect, until};
 use rm_test_support::process::{code, stderr, stdout};
 
 #[tokio::test]
@@ -15,6 +15,29 @@ async fn permits_are_shared_with_a_rust_client() {
     assert_eq!(code(&third("-n")), Some(1));
     drop(permit);
     assert_eq!(code(&third("-w20")), Some(0));
+}
+
+#[test]
+fn refusal_names_both_limits() {
+    let daemon = Daemon::start();
+    let _job = daemon.hold(&["--permits=2", "x"], "read line");
+    for wait in ["-n", "-w1"] {
+        let refused = daemon.run(&["lock", wait, "--permits=3", "x", "--", "true"]);
+        assert!(stderr(&refused).contains("limit 2, not 3"), "{refused:?}");
+    }
+}
+
+#[tokio::test]
+async fn why_names_the_limit_that_is_in_use() {
+    let daemon = Daemon::start();
+    let _job = daemon.hold(&["--permits=2", "x"], "read line");
+    let three = connect(&daemon.address, "rust").await.semaphore("x", 3);
+    tokio::spawn(three.acquire_owned(1).into_future());
+
+    let why = |name| stderr(&daemon.run(&["why", name]));
+    let text = "in use with the limit 2; requests with the limit 3 wait";
+    until("the request waits", || why("x").contains(text)).await;
+    assert!(why("x#3").contains("run 'rmctl why x'"));
 }
 
 #[test]

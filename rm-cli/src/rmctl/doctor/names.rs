@@ -1,5 +1,5 @@
-//! Finds names that are held as several independent resources: a semaphore with two limits, or a
-//! lock with two types. The servers list only the resources that the caller may inspect.
+//! Finds names that are used as several resources: a semaphore with two limits, or a lock with two
+//! types. The servers list only the resources that the caller may inspect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -70,18 +70,18 @@ struct NameSearch {
 
 impl NameSearch {
     async fn run(&mut self, lock_types: &[TypeId]) -> Result<(), Failure> {
-        for (name, held) in self.held_twice(&[SemaphoreType::ID]).await? {
-            let limits = held.iter().filter_map(|it| SemaphoreType::split(&it.key));
+        for (name, used) in self.used_twice(&[SemaphoreType::ID]).await? {
+            let limits = used.iter().filter_map(|it| SemaphoreType::split(&it.key));
             let limits: BTreeSet<_> = limits.map(|(_, limit)| limit).collect();
             let limits: Vec<_> = limits.iter().map(ToString::to_string).collect();
             let text = format!(
-                "clients disagree about the limit of the semaphore '{name}': units are held under \
-                 the limits {}, which do not restrict each other",
+                "clients use the semaphore '{name}' with the limits {}: one limit waits until the \
+                 other is idle",
                 limits.join(" and ")
             );
             self.warn(text, "use one limit for each name");
         }
-        for (name, held) in self.held_twice(lock_types).await? {
+        for (name, held) in self.used_twice(lock_types).await? {
             let types: Vec<_> = held.iter().map(|it| &*it.type_name).collect();
             let text = format!(
                 "'{name}' is held as locks of the types {}, which do not exclude each other",
@@ -99,7 +99,8 @@ impl NameSearch {
     }
 
     /// Returns each name under which several resources of `types` have holders, and those resources.
-    async fn held_twice(
+    /// A semaphore also counts if it has waiters.
+    async fn used_twice(
         &mut self,
         types: &[TypeId],
     ) -> Result<Vec<(String, Vec<Summary>)>, Failure> {
@@ -120,7 +121,7 @@ impl NameSearch {
                 queries += 1;
                 let view = self.servers.show(one.type_id, &one.key).await?;
                 let mut entries = view.iter().flat_map(|view| &view.entries);
-                if entries.any(|entry| entry.kind == EntryKind::Holds) {
+                if has_waiting_limit(&one) || entries.any(|it| it.kind == EntryKind::Holds) {
                     held.push(one);
                 }
             }
@@ -131,7 +132,7 @@ impl NameSearch {
         Ok(found)
     }
 
-    /// Lists the resources of one type that are held or lent.
+    /// Lists the resources of one type that are held or lent, and the semaphores with waiters.
     async fn in_use(&mut self, type_id: TypeId) -> Result<Vec<Summary>, Failure> {
         let mut found = Vec::new();
         'servers: for server in self.servers.each() {
@@ -141,7 +142,9 @@ impl NameSearch {
                     continue 'servers;
                 };
                 let is_past = page.last().is_some_and(|last| last.type_id != type_id);
-                page.retain(|it| it.type_id == type_id && (it.holds > 0 || it.debtors > 0));
+                let is_used =
+                    |it: &Summary| it.holds > 0 || it.debtors > 0 || has_waiting_limit(it);
+                page.retain(|it| it.type_id == type_id && is_used(it));
                 found.append(&mut page);
                 if is_past {
                     continue 'servers;
@@ -151,4 +154,8 @@ impl NameSearch {
         }
         Ok(found)
     }
+}
+
+fn has_waiting_limit(resource: &Summary) -> bool {
+    resource.type_id == SemaphoreType::ID && resource.waiting > 0
 }
