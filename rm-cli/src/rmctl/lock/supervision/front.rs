@@ -16,8 +16,8 @@ use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, wait, wait
 use tokio::io::Interest;
 use tokio::net::UnixDatagram;
 
-use super::child::exit_of;
 use super::link::Link;
+use super::outcome::exit_of;
 use super::work::{EXIT_GRACE, Work, sweep_pause};
 use super::{FORWARDED, SIGNAL_DELAY_MAX, is_stop_request, service_manager};
 use crate::host::lease_watch::CHECK_INTERVAL_MAX;

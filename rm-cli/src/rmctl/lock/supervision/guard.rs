@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal, WaitOptions, wait};
 
 use super::daemons::DaemonSearch;
 use super::link::Report;
+use super::outcome::EndCause;
 use super::service_manager::{Broadcasts, Delivery};
 use super::terminal::{self, Terminal};
 use super::witness::{Observation, Witness};
@@ -25,17 +26,6 @@ use crate::io::signals::{ENDING, is_ignored};
 use crate::rmctl::lock::acquire::Taken;
 
 mod ending;
-
-/// The reason why a command has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum EndCause {
-    /// The command ended by itself.
-    Finished,
-    /// A signal from the terminal, or to `rmctl`, ended the command.
-    Interrupted(Signal),
-    /// A lock was lost or about to be lost, or the time limit was reached.
-    Lost,
-}
 
 /// When to release the locks of a command that ends by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

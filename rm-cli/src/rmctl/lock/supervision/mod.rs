@@ -25,6 +25,7 @@
 //! link             the keeper's reports to the front, and the proof of exit
 //! child            runs the command, and reports its exit status
 //! guard            signals the work according to the lease, and waits for its end
+//! outcome          the command's exit code, and the cause of its end
 //! work             signals the descendants, and decides whether any is left
 //! daemons          recognizes the sessions that are not work
 //! exec             starts the command so that it dies with the keeper
@@ -60,6 +61,7 @@ mod front;
 pub(crate) mod guard;
 mod keeper;
 mod link;
+pub(crate) mod outcome;
 mod process_table;
 mod service_manager;
 mod terminal;

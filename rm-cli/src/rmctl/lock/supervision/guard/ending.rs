@@ -11,7 +11,7 @@ use rustix::process::Signal;
 
 use super::{ChildGuard, EndCause, Release, StopStage};
 use crate::io::exit::Exit;
-use crate::rmctl::lock::supervision::child::{CommandEnd, exit_of};
+use crate::rmctl::lock::supervision::outcome::{CommandEnd, exit_of};
 use crate::rmctl::lock::supervision::witness::Witness;
 use crate::rmctl::lock::supervision::work::EXIT_GRACE;
 use crate::rmctl::lock::supervision::{ECHO, FORWARDED, SIGNAL_DELAY_MAX, is_stop_request, keeper};
