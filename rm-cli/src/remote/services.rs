@@ -100,8 +100,9 @@ pub(super) async fn confirm_standalone(
     }
 
     let mut probes = TaskSet::default();
-    for endpoint in endpoints.into_iter().filter(|it| **it != reached).cloned() {
-        probes.spawn(async move { probe(&transport(), &endpoint, TIMEOUT).await });
+    for endpoint in endpoints.into_iter().filter(|it| **it != reached) {
+        let endpoint = endpoint.clone();
+        probes.spawn(async move { probe(transport(), &endpoint, TIMEOUT).await });
     }
 
     let is_same = |other: &MembersView| (&other.node, other.reg) == (&server.node, server.reg);
