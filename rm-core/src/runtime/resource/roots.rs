@@ -6,6 +6,8 @@
 //! deadline that only the new root extends, and `next_link` is the session over which the loan was
 //! claimed. Once the claim is confirmed or the orphan is lost, `next_link` replaces `link`.
 
+mod permission;
+
 use std::sync::Arc;
 
 use super::transition::Transition;

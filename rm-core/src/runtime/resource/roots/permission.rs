@@ -1,9 +1,9 @@
 //! Connects the root of a semaphore to the domain's [`Limits`](crate::semaphore_limits::Limits).
 
-use super::{Resource, ResourceState};
 use crate::credit::Credit as _;
 use crate::id::{Order, PeerId};
 use crate::resource::ResourceType;
+use crate::runtime::resource::{Resource, ResourceState};
 use crate::semaphore_limits::{CloseRequest, IdleRecall, Permission, Verdict};
 use crate::time::Time;
 
@@ -13,7 +13,11 @@ const RECALL_NUMBERS: u64 = 1 << 63;
 impl<T: ResourceType> Resource<T> {
     /// Reports the root's usage and updates its permission, unless that permission is granted.
     #[inline]
-    pub(super) fn check_permission(&self, inner: &mut ResourceState<T>, now: Time) {
+    pub(in crate::runtime::resource) fn check_permission(
+        &self,
+        inner: &mut ResourceState<T>,
+        now: Time,
+    ) {
         if T::IS_POOL && inner.owner.permission() != Permission::Granted {
             self.ask_for_permission(inner, now);
         }
@@ -64,7 +68,12 @@ impl<T: ResourceType> Resource<T> {
 
     /// Handles a debtor's refusal to return credit for the request `order`.
     #[inline]
-    pub(super) fn note_busy(&self, inner: &ResourceState<T>, debtor: PeerId, order: Order) {
+    pub(in crate::runtime::resource) fn note_busy(
+        &self,
+        inner: &ResourceState<T>,
+        debtor: PeerId,
+        order: Order,
+    ) {
         let is_watched = inner.owner.permission() == Permission::Watched;
         if is_watched && inner.owner.follows_every_request(order) {
             (self.context).with_limits(|limits| limits.on_busy(&self.key, debtor));
