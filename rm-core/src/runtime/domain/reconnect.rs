@@ -7,7 +7,8 @@
 //!
 //! **Ordering.** A resource that has not been connected to the new session has no creditor and
 //! sends no messages. A request for such a resource connects it first. As a result, a request never
-//! overtakes its resource's claim and never waits for all other resources to be connected.
+//! overtakes its resource's claim and never waits for all other resources to be connected. A grant
+//! that the root would repeat also connects its resource.
 //!
 //! **Completion.** Once all claims have been answered, this node notifies the creditor
 //! ([`Host::on_claims_said`](crate::runtime::Host::on_claims_said)). The creditor may then lend out

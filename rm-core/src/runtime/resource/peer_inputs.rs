@@ -9,7 +9,7 @@ use crate::access::Access;
 use crate::credit::Opaque;
 use crate::effect::{Effect, Effects};
 use crate::error::PeerMisbehaved;
-use crate::id::{Note, Order, PeerId};
+use crate::id::{Note, Order, PeerId, Version};
 use crate::message::{Message, Refusal};
 use crate::owner::Origin;
 use crate::resource::ResourceType;
@@ -83,7 +83,14 @@ impl<T: ResourceType> Resource<T> {
         }
 
         let is_confirmation = matches!(decoded, Message::Claimed(_));
+        let is_early_grant = matches!(&decoded, Message::Grant(it) if it.version == Version(0));
         let result = inner.owner.on_message(now, origin, decoded, &mut inner.fx);
+        if is_early_grant {
+            // A disconnected resource returns every grant, but this one leaves its want pending.
+            // The root would repeat it until the claim arrives, and the returns could keep the
+            // session too full for that claim.
+            inner.connect_if_disconnected(self, now, Some(from));
+        }
         if is_unresponsive {
             // Mark the debtor as unresponsive again, because the resource may not have known the
             // debtor before this message.
