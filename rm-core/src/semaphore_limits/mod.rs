@@ -3,16 +3,16 @@
 //! `slots#2` and `slots#3` are different resources, called *siblings*. They may have different
 //! roots. Before its first loan, a root takes two steps:
 //!
-//! 1. It [announces](announcing) the semaphore. Every member [records](records) it, and answers
-//!    with the siblings that it knows. An unresponsive member is skipped, and is told later.
-//! 2. It asks the root of each such sibling, called a [*rival*](rivals), to close that rival. The
-//!    root agrees only if it knows that nothing is lent. It is never skipped.
+//! 1. It announces the semaphore. Every member records it, and answers with the siblings that it
+//!    knows. An unresponsive member is skipped, and is told later.
+//! 2. It asks the root of each such sibling, called a *rival*, to close that rival. The root agrees
+//!    only if it knows that nothing is lent. It is never skipped.
 //!
 //! The semaphore is then *open* until a sibling closes it. Users of one limit never reach the
 //! second step. A semaphore with inherited or claimed loans is open at once, and takes both steps
 //! while it lends.
 //!
-//! [`Limits`] makes the decisions. It has no clock and does no I/O.
+//! `Limits` makes the decisions. It has no clock and does no I/O.
 //!
 //! # Invariants
 //!
