@@ -2,6 +2,13 @@
 //!
 //! The entries and withdrawals form a log, and each member has a position in it. A new view resets
 //! all positions. A cluster that has never had a semaphore sends nothing.
+//!
+//! An announcement is done in either of two cases:
+//!
+//! * Every member has answered, and one of them or this root is [informed](super::records).
+//! * A majority has answered, and this root has all lists of the current view. Those lists contain
+//!   the semaphores of older views. Any two majorities of one view share a member, which reports
+//!   the first semaphore to the second.
 
 use core::mem;
 use core::time::Duration;
@@ -16,10 +23,6 @@ use super::{
 use crate::id::{ResourceKey, TypeId};
 use crate::time::Time;
 use crate::view::{Member, RootId, View};
-
-/// How long a first use waits for a member, unless a sixteenth of the lease is shorter. A `try`
-/// request waits at least twice as long.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Maximum number of unacknowledged withdrawals. A member that misses one keeps a stale record.
 pub(super) const WITHDRAWALS_MAX: usize = 1 << 16;
@@ -42,7 +45,7 @@ pub(super) struct Members {
 
 #[derive(Debug, Default)]
 struct Peer {
-    health: Health,
+    support: Support,
     /// The member has acknowledged the log before this position.
     next: Serial,
     /// Whether the member has acknowledged that this root's list is complete.
@@ -51,15 +54,13 @@ struct Peer {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Health {
+enum Support {
     #[default]
-    Responsive,
-    /// The member is skipped, unless it answers by this time.
-    Awaited(Time),
-    /// The member is skipped until it answers.
-    Unresponsive,
+    Full,
+    /// The member has no room for more records, so it does not count toward a majority.
+    OutOfRoom,
     /// The member runs a release without this rule. It counts as having no semaphores.
-    Unsupported,
+    None,
 }
 
 /// An unacknowledged announcement.
@@ -88,7 +89,7 @@ impl Members {
 
     pub(super) fn is_unsupported(&self, member: RootId) -> bool {
         let peer = self.peers.get(&member);
-        peer.is_some_and(|peer| peer.health == Health::Unsupported)
+        peer.is_some_and(|peer| peer.support == Support::None)
     }
 
     pub(super) const fn start_exchange(&mut self) {
@@ -122,17 +123,28 @@ impl Members {
 
     fn supporting(&self) -> impl Iterator<Item = (&RootId, &Peer)> {
         let peers = self.peers.iter();
-        peers.filter(|(_, peer)| peer.health != Health::Unsupported)
+        peers.filter(|(_, peer)| peer.support != Support::None)
     }
 
-    /// Returns the log position before which every responsive member has answered.
-    fn answered(&self) -> Serial {
-        let peers = self.supporting().map(|(_, peer)| peer);
-        let awaited = peers.filter(|peer| peer.health != Health::Unresponsive);
-        awaited.map(|peer| peer.next).min().unwrap_or(Serial::MAX)
+    /// Returns the log position before which every member has answered.
+    fn answered_by_all(&self) -> Serial {
+        let positions = self.supporting().map(|(_, peer)| peer.next);
+        positions.min().unwrap_or(Serial::MAX)
     }
 
-    fn epoch(&self) -> u32 {
+    /// Returns the log position before which a majority has answered. This root is part of it.
+    fn answered_by_majority(&self) -> Serial {
+        let needed = self.supporting().count().div_ceil(2);
+        let voters = self.peers.values();
+        let voters = voters.filter(|peer| peer.support == Support::Full);
+
+        let mut positions = Vec::from_iter(voters.map(|peer| peer.next));
+        positions.push(Serial::MAX);
+        positions.sort_unstable();
+        positions.into_iter().nth_back(needed).unwrap_or(0)
+    }
+
+    pub(super) fn epoch(&self) -> u32 {
         self.view.as_ref().map_or(0, |view| view.epoch())
     }
 }
@@ -171,17 +183,15 @@ impl Limits {
         let former = mem::take(&mut self.members.peers);
         let others = view.members().iter().map(Member::id).filter(|&id| id != me);
         let peer = |id| Peer {
-            health: match former.get(&id).map(|peer| peer.health) {
-                Some(Health::Awaited(_)) | None => Health::Responsive,
-                Some(health) => health,
-            },
+            support: former.get(&id).map_or(Support::Full, |peer| peer.support),
             ..Peer::default()
         };
         self.members.peers = others.map(|id| (id, peer(id))).collect();
         self.members.view = Some(Arc::clone(view));
         self.members.withdrawals.clear();
         self.members.is_complete = false;
-        self.records.adopt(view);
+        let departed = former.keys().filter(|&&member| !view.has(member));
+        self.records.adopt(view, departed.count());
 
         // A moved semaphore may have loans that its new root does not know yet.
         let root_of = |key| view.root_id(self.members.type_id?, key);
@@ -190,6 +200,13 @@ impl Limits {
         for serial in Vec::from_iter(moved.map(|(&serial, _)| serial)) {
             let id = self.remove(serial);
             self.records.insert(id, former_epoch);
+        }
+
+        // A check proves nothing if the members that knew a sibling have left before they answered.
+        for entry in self.entries.values_mut() {
+            if entry.progress == Progress::Checked {
+                entry.progress = Progress::Started;
+            }
         }
 
         self.restart_requests();
@@ -201,8 +218,8 @@ impl Limits {
     pub(crate) fn on_report(&mut self, from: RootId, is_exchanging: Option<bool>) {
         match (is_exchanging, self.members.peers.get_mut(&from)) {
             (Some(true), _) => self.members.start_exchange(),
-            (None, Some(peer)) if peer.health != Health::Unsupported => {
-                (peer.health, peer.flight) = (Health::Unsupported, None);
+            (None, Some(peer)) if peer.support != Support::None => {
+                (peer.support, peer.flight) = (Support::None, None);
                 self.restart_requests();
                 self.finish_announcements();
             }
@@ -223,12 +240,9 @@ impl Limits {
         let (members, epoch) = (&self.members, self.members.epoch());
         let has_list = |(&member, _)| self.records.has_complete_list(member, epoch);
         let has_lists = !members.is_exchanging || members.supporting().all(has_list);
-        if members.is_complete && has_lists {
-            let was_informed = self.records.is_informed();
-            self.records.on_complete(epoch);
-            if !was_informed {
-                self.finish_announcements();
-            }
+        if members.is_complete && has_lists && !self.records.has_all_lists(epoch) {
+            self.records.on_complete(epoch, members.peers.len() + 1);
+            self.finish_announcements();
         }
     }
 
@@ -247,19 +261,13 @@ impl Limits {
 
         let flight = self.members.peers.get_mut(&to)?.flight.take();
         let flight = flight.unwrap_or_else(|| self.new_flight(now, to));
-        let lease = self.members.view.as_ref()?.lease().length();
-        let peer = self.members.peers.get_mut(&to)?;
-        if peer.health == Health::Responsive {
-            peer.health = Health::Awaited(now.after(ANSWER_TIMEOUT.min(lease / 16)));
-        }
-
-        let flight = peer.flight.insert(flight);
+        let flight = self.members.peers.get_mut(&to)?.flight.insert(flight);
         flight.send_at = now.after(interval);
         Some(flight.announcement.clone())
     }
 
     fn send_time(&self, to: RootId, peer: &Peer) -> Option<Time> {
-        if !self.members.is_exchanging || peer.health == Health::Unsupported {
+        if !self.members.is_exchanging || peer.support == Support::None {
             return None;
         }
         if let Some(flight) = &peer.flight {
@@ -269,8 +277,7 @@ impl Limits {
         let is_behind = self.entries.range(peer.next..).next().is_some()
             || self.members.withdrawals_from(peer.next).next().is_some()
             || (self.members.is_complete && !peer.has_complete_list);
-        let is_due = is_behind || peer.health == Health::Unresponsive;
-        let immediate = is_due.then_some(Time::ZERO);
+        let immediate = is_behind.then_some(Time::ZERO);
         immediate.or_else(|| self.next_request_time(Some(to)))
     }
 
@@ -311,21 +318,25 @@ impl Limits {
     /// Handles the answer of member `from`.
     pub(crate) fn on_ack(&mut self, now: Time, from: RootId, ack: &AnnouncementAck) {
         let is_answered = |flight: &mut Flight| flight.announcement.number == ack.number;
-        let peer = self.members.peers.get_mut(&from);
-        let Some((flight, peer)) = peer.and_then(|it| Some((it.flight.take_if(is_answered)?, it)))
-        else {
+        let Some(peer) = self.members.peers.get_mut(&from) else {
+            return;
+        };
+        let Some(flight) = peer.flight.take_if(is_answered) else {
             return;
         };
 
         let answered = flight.serials.len().min(ack.answered as usize);
         let (answered, unanswered) = flight.serials.split_at(answered);
-        peer.health = Health::Responsive;
+        peer.support = match ack.is_out_of_room {
+            true => Support::OutOfRoom,
+            false => Support::Full,
+        };
         peer.next = unanswered.first().copied().unwrap_or(flight.end);
         peer.has_complete_list |= flight.announcement.is_complete;
 
-        let oldest = self.members.supporting().map(|(_, peer)| peer.next).min();
+        let oldest = self.members.answered_by_all();
         let withdrawals = &mut self.members.withdrawals;
-        withdrawals.drain(..withdrawals.partition_point(|&(at, _)| Some(at) < oldest));
+        withdrawals.drain(..withdrawals.partition_point(|&(at, _)| at < oldest));
 
         let verdicts = ack.verdicts.iter().copied();
         let verdicts = verdicts.chain(core::iter::repeat(Verdict::Undecided));
@@ -362,35 +373,26 @@ impl Limits {
         }
     }
 
-    /// Skips the members whose answer is overdue. Call this at [`next_tick`](Self::next_tick).
-    pub(crate) fn on_tick(&mut self, now: Time) {
-        let mut is_any_overdue = false;
-        for peer in self.members.peers.values_mut() {
-            if matches!(peer.health, Health::Awaited(until) if until <= now) {
-                peer.health = Health::Unresponsive;
-                is_any_overdue = true;
-            }
-        }
-
-        if is_any_overdue {
-            self.finish_announcements();
-        }
+    /// Returns the next time at which a message is due.
+    pub(crate) fn next_tick(&self) -> Option<Time> {
+        let peers = self.members.peers.iter();
+        let times = peers.filter_map(|(&id, peer)| self.send_time(id, peer));
+        times.min()
     }
 
-    /// Returns the next time at which a message or an answer is due.
-    pub(crate) fn next_tick(&self) -> Option<Time> {
-        let times = self.members.peers.iter().flat_map(|(&id, peer)| {
-            let timeout = match peer.health {
-                Health::Awaited(until) => Some(until),
-                Health::Responsive | Health::Unresponsive | Health::Unsupported => None,
-            };
-            [self.send_time(id, peer), timeout]
-        });
-        times.flatten().min()
+    /// Returns the log position before which enough members have answered.
+    fn answered(&self) -> Serial {
+        let (members, epoch) = (&self.members, self.members.epoch());
+        match self.records.has_all_lists(epoch) && !self.records.is_out_of_room(epoch) {
+            true => members
+                .answered_by_all()
+                .max(members.answered_by_majority()),
+            false => members.answered_by_all(),
+        }
     }
 
     fn finish_announcements(&mut self) {
-        let answered = self.announcing.range(..self.members.answered());
+        let answered = self.announcing.range(..self.answered());
         for serial in Vec::from_iter(answered.copied()) {
             self.finish_announcement(serial);
         }
@@ -398,7 +400,7 @@ impl Limits {
 
     /// Ends the announcement of an entry, if enough members have answered.
     pub(super) fn finish_announcement(&mut self, serial: Serial) {
-        let is_answered = serial < self.members.answered();
+        let is_answered = serial < self.answered();
         let is_informed = self.records.is_informed();
         let entry = self.entry(serial);
         if !is_answered || !(is_informed || entry.progress == Progress::Checked) {

@@ -97,6 +97,8 @@ pub struct AnnouncementAck {
     pub siblings: Vec<LimitId>,
     /// Whether the sender also knows the semaphores of members that have failed.
     pub is_informed: bool,
+    /// Whether the sender has had no room for the record of a semaphore in this view.
+    pub is_out_of_room: bool,
     /// The answer to each close request.
     pub verdicts: Vec<Verdict>,
 }

@@ -4,7 +4,7 @@
 //! roots. Before its first loan, a root takes two steps:
 //!
 //! 1. It announces the semaphore. Every member records it, and answers with the siblings that it
-//!    knows. An unresponsive member is skipped, and is told later.
+//!    knows. The answers of a majority usually [suffice](announcing).
 //! 2. It asks the root of each such sibling, called a *rival*, to close that rival. The root agrees
 //!    only if it knows that nothing is lent. It is never skipped.
 //!
@@ -24,9 +24,9 @@
 //!
 //! # Overlaps
 //!
-//! Two siblings can both be open if their roots have skipped each other, or if an older release
-//! has lent them. The roots find out from the next answer to an announcement. The higher limit then
-//! stops lending and recalls its loans, until the lower limit is idle.
+//! Two siblings can both be open if an older release has lent them. The roots find out from the
+//! next answer to an announcement. The higher limit then stops lending and recalls its loans, until
+//! the lower limit is idle.
 
 use core::num::NonZeroU64;
 use std::collections::{BTreeMap, BTreeSet};
@@ -104,7 +104,7 @@ enum Progress {
     Started,
     /// An [informed](records) member has answered.
     Checked,
-    /// Every responsive member has answered too.
+    /// Enough members have answered.
     Done,
 }
 

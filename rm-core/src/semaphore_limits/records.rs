@@ -6,7 +6,8 @@
 //!
 //! A member is *informed* after it has had all complete lists of one view. A member that has just
 //! started is not, and could miss a semaphore whose root has failed. A semaphore therefore opens
-//! only after an informed member has checked it.
+//! only after an informed member has checked it. A member stops being informed once so many members
+//! have left that they may include a whole majority, with all records of some semaphore.
 //!
 //! A stale record is harmless, because it only causes a close request.
 
@@ -25,6 +26,8 @@ pub(super) struct Records {
     epochs: BTreeMap<LimitId, u32>,
     senders: BTreeMap<RootId, Sender>,
     knowledge: Knowledge,
+    /// The newest epoch in which a record did not fit.
+    overflowed_in: Option<u32>,
 }
 
 /// What one member has sent.
@@ -42,13 +45,28 @@ enum Knowledge {
     #[default]
     SoleRoot,
     Uninformed,
-    /// The member has had all complete lists of this epoch.
-    Informed(u32),
+    /// The member has had all complete lists of `epoch`.
+    Informed {
+        epoch: u32,
+        /// The size of the smallest view since.
+        smallest: usize,
+        /// The number of members that have left since.
+        departed: usize,
+    },
 }
 
 impl Records {
     pub(super) fn is_informed(&self) -> bool {
         self.knowledge != Knowledge::Uninformed
+    }
+
+    pub(super) fn has_all_lists(&self, current: u32) -> bool {
+        matches!(self.knowledge, Knowledge::Informed { epoch, .. } if epoch == current)
+    }
+
+    /// Returns `true` if a semaphore that was announced in `epoch` may have no record.
+    pub(super) fn is_out_of_room(&self, epoch: u32) -> bool {
+        self.overflowed_in >= Some(epoch)
     }
 
     #[cfg(test)]
@@ -64,11 +82,25 @@ impl Records {
         if self.epochs.len() < RECORDS_MAX || self.epochs.contains_key(&id) {
             let newest = self.epochs.entry(id).or_default();
             *newest = epoch.max(*newest);
+        } else {
+            self.overflowed_in = self.overflowed_in.max(Some(epoch));
         }
     }
 
-    pub(super) fn adopt(&mut self, view: &View) {
+    /// Adopts a view that lacks `leavers` members of the previous one.
+    pub(super) fn adopt(&mut self, view: &View, leavers: usize) {
         self.senders.retain(|&member, _| view.has(member));
+
+        if let Knowledge::Informed {
+            smallest, departed, ..
+        } = &mut self.knowledge
+        {
+            *departed += leavers;
+            match leavers > 0 && 2 * *departed > *smallest {
+                true => self.knowledge = Knowledge::Uninformed,
+                false => *smallest = view.members().len().min(*smallest),
+            }
+        }
     }
 
     pub(super) fn has_complete_list(&self, member: RootId, epoch: u32) -> bool {
@@ -76,12 +108,14 @@ impl Records {
         sender.is_some_and(|sender| sender.complete_in == epoch)
     }
 
-    /// Records that all lists of `epoch` are complete.
-    pub(super) fn on_complete(&mut self, epoch: u32) {
-        if self.knowledge != Knowledge::Informed(epoch) {
-            self.knowledge = Knowledge::Informed(epoch);
-            self.epochs.retain(|_, announced| *announced >= epoch);
-        }
+    /// Records that the lists of all `members` of `epoch` are complete.
+    pub(super) fn on_complete(&mut self, epoch: u32, members: usize) {
+        self.knowledge = Knowledge::Informed {
+            epoch,
+            smallest: members,
+            departed: 0,
+        };
+        self.epochs.retain(|_, announced| *announced >= epoch);
     }
 }
 
@@ -131,9 +165,12 @@ impl Limits {
     }
 
     fn acknowledge(&self, announcement: &Announcement) -> AnnouncementAck {
+        // A member that lags behind the sender's view does not know who has left.
+        let knows_view = announcement.epoch <= self.members.epoch();
         let mut ack = AnnouncementAck {
             number: announcement.number,
-            is_informed: self.records.is_informed(),
+            is_informed: self.records.is_informed() && knows_view,
+            is_out_of_room: self.records.is_out_of_room(announcement.epoch),
             ..AnnouncementAck::default()
         };
         for &id in &announcement.added {

@@ -24,6 +24,12 @@ fn refused(own: u64, other: u64) -> Permission {
     Permission::Refused { own, other }
 }
 
+/// Returns the first name with the limits 2 and 3 that `fits`.
+fn siblings(fits: impl Fn(&[ResourceKey; 2]) -> bool) -> [ResourceKey; 2] {
+    let mut pairs = (0..).map(|name| [2, 3].map(|limit| key(&format!("{name}#{limit}"))));
+    pairs.find(fits).unwrap()
+}
+
 fn id_of(member: usize) -> RootId {
     let node = NodeId::of_name(&[b'a' + member as u8]);
     let reg = member as u64 + 1;
@@ -43,8 +49,12 @@ struct Cluster {
 
 impl Cluster {
     fn new(size: usize) -> Self {
+        Self::of(&Vec::from_iter(0..size))
+    }
+
+    fn of(members: &[usize]) -> Self {
         let mut cluster = Self::default();
-        cluster.change_view(&Vec::from_iter(0..size));
+        cluster.change_view(members);
         cluster.recover();
         cluster
     }
@@ -90,11 +100,12 @@ impl Cluster {
         members.find(|&it| Some(id_of(it)) == root).unwrap()
     }
 
-    /// Returns one name with the limits 2 and 3, whose roots are `roots`.
+    fn has_roots(&self, keys: &[ResourceKey; 2], roots: [usize; 2]) -> bool {
+        keys.each_ref().map(|key| self.root_of(key)) == roots
+    }
+
     fn siblings(&self, roots: [usize; 2]) -> [ResourceKey; 2] {
-        let mut pairs = (0..).map(|name| [2, 3].map(|limit| key(&format!("{name}#{limit}"))));
-        let has_roots = |pair: &[_; 2]| pair.each_ref().map(|key| self.root_of(key)) == roots;
-        pairs.find(has_roots).unwrap()
+        siblings(|keys| self.has_roots(keys, roots))
     }
 
     fn report(&mut self, key: &ResourceKey, usage: Usage) -> Permission {
@@ -118,7 +129,6 @@ impl Cluster {
         for _ in 0..20 {
             self.exchange();
             self.now = self.now.after(time / 20);
-            (self.members.values_mut()).for_each(|limits| limits.on_tick(self.now));
         }
     }
 
@@ -208,21 +218,72 @@ fn limits_that_cannot_grant_do_not_take_the_name_from_each_other() {
 }
 
 #[test]
-fn unresponsive_member_delays_only_one_first_use() {
+fn unresponsive_minority_delays_no_first_use() {
     let mut cluster = Cluster::new(3);
+    let [two, _] = cluster.siblings([0, 1]);
     cluster.cut.insert([0, 2]);
-    let first = key("first#2");
-    cluster.at(0).permission(&first, WANTED);
-    cluster.pass(SECOND / 2);
-    assert_eq!(
-        cluster.at(0).permission(&first, WANTED),
-        Permission::Granted
-    );
 
-    let next = key("next#2");
-    cluster.at(0).permission(&next, WANTED);
+    cluster.report(&two, WANTED);
     cluster.exchange();
-    assert_eq!(cluster.at(0).permission(&next, WANTED), Permission::Granted);
+    assert_eq!(cluster.report(&two, WANTED), Permission::Granted);
+}
+
+#[test]
+fn roots_that_cannot_reach_each_other_do_not_both_open() {
+    for (size, first) in [(2, Permission::Pending), (3, Permission::Granted)] {
+        let mut cluster = Cluster::new(size);
+        let [two, three] = cluster.siblings([0, 1]);
+        cluster.cut.insert([0, 1]);
+
+        assert_eq!(cluster.settle(&two, WANTED), first);
+        assert_eq!(cluster.settle(&three, WANTED), Permission::Pending);
+    }
+}
+
+#[test]
+fn majority_of_a_new_view_does_not_suffice_before_its_lists_are_complete() {
+    let mut cluster = Cluster::new(3);
+    cluster.cut.insert([0, 1]);
+    let (next, now) = (Cluster::of(&[0, 1, 3]), &cluster);
+    let [two, three] = siblings(|keys| now.has_roots(keys, [0, 1]) && next.has_roots(keys, [0, 1]));
+    cluster.hold(&two);
+
+    cluster.change_view(&[0, 1, 3]);
+    cluster.cut.insert([0, 3]);
+    cluster.recover();
+    assert_eq!(cluster.settle(&three, WANTED), Permission::Pending);
+}
+
+#[test]
+fn survivor_of_a_failed_majority_waits_for_the_claims() {
+    let mut cluster = Cluster::new(3);
+    let [two, three] = cluster.siblings([0, 1]);
+    cluster.cut.insert([0, 1]);
+    cluster.hold(&two);
+
+    cluster.change_view(&[1]);
+    assert_eq!(cluster.settle(&three, WANTED), Permission::Pending);
+}
+
+#[test]
+fn survivors_of_a_failed_minority_need_no_claims() {
+    let mut cluster = Cluster::new(3);
+    cluster.change_view(&[0, 1]);
+    assert_eq!(cluster.settle(&key("new#2"), WANTED), Permission::Granted);
+}
+
+#[test]
+fn member_without_room_is_no_part_of_a_majority() {
+    let mut cluster = Cluster::new(3);
+    let [two, _] = cluster.siblings([0, 1]);
+    let limit = NonZeroU64::MIN;
+    for name in 0..RECORDS_MAX as u64 {
+        cluster.at(2).records.insert(LimitId { name, limit }, 1);
+    }
+
+    cluster.cut.insert([0, 1]);
+    assert_eq!(cluster.settle(&two, WANTED), Permission::Pending);
+    assert_eq!(cluster.at(2).records.len(), RECORDS_MAX);
 }
 
 #[test]
@@ -235,15 +296,12 @@ fn unreachable_root_of_a_rival_is_never_skipped() {
 }
 
 #[test]
-fn higher_limit_stops_lending_after_a_partition() {
+fn higher_limit_stops_lending_after_both_have_inherited_loans() {
     for roots in [[0, 1], [1, 0]] {
         let mut cluster = Cluster::new(2);
         let [two, three] = cluster.siblings(roots);
-        cluster.cut.insert([0, 1]);
-        cluster.hold(&three);
-        cluster.hold(&two);
+        cluster.report(&two, Usage::Busy);
 
-        cluster.cut.clear();
         assert_eq!(cluster.settle(&three, Usage::Busy), refused(3, 2));
         assert_eq!(cluster.report(&two, Usage::Busy), Permission::Watched);
         assert!(cluster.at(roots[1]).take_warnings()[0].is_overlap);
@@ -383,14 +441,6 @@ fn memory_is_bounded_although_names_keep_changing_and_a_member_is_unresponsive()
     assert_eq!(cluster.at(0).entries.len(), EVICTED_MAX);
     assert_eq!(cluster.at(0).members.withdrawals(), WITHDRAWALS_MAX);
     assert_eq!(cluster.at(1).records.len(), EVICTED_MAX);
-}
-
-#[test]
-fn records_are_bounded() {
-    let mut records = Records::default();
-    let limit = NonZeroU64::MIN;
-    (0..=RECORDS_MAX as u64).for_each(|name| records.insert(LimitId { name, limit }, 1));
-    assert_eq!(records.len(), RECORDS_MAX);
 }
 
 #[test]

@@ -61,6 +61,7 @@ pub(super) fn ack_out(it: &AnnouncementAck) -> Result<pb::LimitsAck, WireError> 
         answered: it.answered,
         siblings: ids_out("LimitsAck.siblings", &it.siblings, RIVALS_MAX)?,
         is_informed: it.is_informed,
+        is_out_of_room: it.is_out_of_room,
         verdicts: it.verdicts.iter().map(code).collect(),
     })
 }
@@ -78,6 +79,7 @@ pub(super) fn ack_in(it: &pb::LimitsAck) -> Result<AnnouncementAck, WireError> {
         answered: it.answered,
         siblings: ids_in("LimitsAck.siblings", &it.siblings, RIVALS_MAX)?,
         is_informed: it.is_informed,
+        is_out_of_room: it.is_out_of_room,
         verdicts: it.verdicts.iter().map(verdict).collect(),
     })
 }

@@ -515,7 +515,11 @@ impl Faults {
 
     /// Ends all faults and restarts all stopped processes.
     pub(super) fn heal<T: ResourceType>(&mut self, world: &mut World<T>) -> Result<(), Fault> {
+        if world.plan.has(Extra::IgnoredLimits) {
+            world.kill(0, true);
+        }
         let lasting = [
+            Extra::IgnoredLimits,
             Extra::MixedTypes,
             Extra::SlowHandovers,
             Extra::NarrowLinks,

@@ -31,7 +31,7 @@ const CLAIMS_TIMEOUT: Duration = Duration::from_secs(5);
 impl<T: ResourceType> World<T> {
     /// Checks the invariants that must hold at all times.
     pub(super) fn check(&mut self) -> Result<(), Fault> {
-        self.note_late_answers();
+        self.excuse_overlaps();
         if self.check_holds()? {
             self.out.count("overlap of limits");
         }

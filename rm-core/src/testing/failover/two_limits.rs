@@ -1,10 +1,11 @@
 //! The check that a semaphore's name is held under one limit at a time.
 //!
-//! Two limits may overlap only if a running member has answered an announcement late. Such an
-//! overlap must end: after [`RESOLUTION`], new holds must again have one limit.
+//! Two limits may overlap only while members ignore the rule, as older releases do. Such an overlap
+//! must end: after [`RESOLUTION`], new holds must again have one limit.
 
 use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet};
+
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Extra;
 use super::callers::HoldRecord;
@@ -15,62 +16,16 @@ use super::world::World;
 use crate::cluster::MemberNote;
 use crate::id::ResourceKey;
 use crate::resource::ResourceType;
-use crate::semaphore_limits::split_limit;
+use crate::semaphore_limits::{Verdict, split_limit};
 use crate::session::packet::Body;
 use crate::time::Time;
-use crate::view::{RootId, View};
 
-/// The time after which a root may skip a member that has not answered.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
-
-/// Maximum time from the last late answer to the last grant of an overlap. A root that has failed
+/// Maximum time from the last breach of the rule to the last grant of an overlap. A root that has failed
 /// must be replaced, and an unreachable debtor grants from its cache until its lease ends.
 const RESOLUTION: Duration = Duration::from_secs(2 * LEASE.as_secs());
 
 /// Maximum number of limits of one name.
 const LIMITS_MAX: usize = 3;
-
-/// The delays of the answers to one member's announcements, as its driver observes them.
-#[derive(Debug, Default)]
-pub(super) struct Answers {
-    /// The number of the newest announcement to each member, and since when an answer is due.
-    awaited: BTreeMap<RootId, (u64, Time)>,
-    late: BTreeSet<RootId>,
-}
-
-impl Answers {
-    pub(super) fn on_sent(&mut self, now: Time, to: RootId, body: &Body) {
-        if let Body::Report(report) = body
-            && let Some(MemberNote::Limits(announcement)) = &report.note
-        {
-            self.awaited.entry(to).or_insert((0, now)).0 = announcement.number;
-        }
-    }
-
-    pub(super) fn on_received(&mut self, now: Time, from: RootId, body: &Body) {
-        if let Body::Report(report) = body
-            && let Some(MemberNote::LimitsAck(ack)) = &report.note
-            && let Some(&(number, since)) = self.awaited.get(&from)
-            && number == ack.number
-        {
-            self.awaited.remove(&from);
-            if now.since(since) >= ANSWER_TIMEOUT {
-                self.late.insert(from);
-            }
-        }
-    }
-
-    /// Returns the members of `view` whose answer is overdue, or was late since the last call.
-    fn take_late(&mut self, now: Time, view: &View) -> BTreeSet<RootId> {
-        self.awaited.retain(|&member, _| view.has(member));
-        let awaited = self.awaited.iter();
-        let overdue = awaited.filter(|(_, (_, since))| now.since(*since) >= ANSWER_TIMEOUT);
-
-        let mut late = core::mem::take(&mut self.late);
-        late.extend(overdue.map(|(&member, _)| member));
-        late
-    }
-}
 
 /// Turns `keys` into a few names with several limits each.
 pub(super) fn add_limits<T: ResourceType>(plan: &Plan<T>, keys: &mut [ResourceKey]) {
@@ -99,37 +54,34 @@ pub(super) fn first_request_time<T: ResourceType>(plan: &Plan<T>, now: Time) -> 
 }
 
 impl<T: ResourceType> World<T> {
+    /// Returns `true` for the announcements on half of the connections. The half changes over time.
     pub(super) fn is_lost_announcement(&self, out: &Out) -> bool {
-        let body = match out {
-            Out::Detour(_, _, body) => body,
-            Out::Packet(_, _, packet) => &packet.body,
+        let (body, is_affected) = match out {
+            Out::Detour(_, _, body) => (&**body, true),
+            Out::Packet(side, connection, packet) => {
+                let period = self.now.since(Time::ZERO).as_secs() / 4;
+                let hash = xxh3_64(format!("{side:?} {connection:?} {period}").as_bytes());
+                (&packet.body, hash.is_multiple_of(2))
+            }
             Out::Close(..) | Out::Connect(..) => return false,
         };
         matches!(body, Body::Report(it) if matches!(it.note, Some(MemberNote::Limits(_))))
-            && self.plan.has(Extra::LostAnnouncements)
+            && is_affected
     }
 
-    /// Excuses overlaps for a while if a member may have skipped a running member.
-    pub(super) fn note_late_answers(&mut self) {
-        if !self.plan.has(Extra::TwoLimits) {
-            return;
+    /// Turns every verdict in `out` into consent, so that limits overlap.
+    pub(super) fn ignore_limits(out: &mut Out) {
+        if let Out::Packet(_, _, packet) = out
+            && let Body::Report(report) = &mut packet.body
+            && let Some(MemberNote::LimitsAck(ack)) = &mut report.note
+        {
+            ack.verdicts.fill(Verdict::Closed);
         }
+    }
 
-        let (mut running, mut late) = (BTreeSet::new(), BTreeSet::new());
-        for process in &mut self.processes {
-            let lending = process.live.as_mut().and_then(|it| it.lending.as_mut());
-            let Some(lending) = lending else {
-                continue;
-            };
-            running.insert(lending.lender.id());
-            if let Some(view) = lending.lender.view() {
-                let local = process.clock.read(self.now);
-                late.append(&mut lending.answers.take_late(local, view));
-            }
-        }
-
-        // Members of an older release do not follow the rule.
-        if !running.is_disjoint(&late) || self.plan.unlimited == Some(Side::Creditor) {
+    /// Excuses overlaps for a while if members ignore the rule.
+    pub(super) fn excuse_overlaps(&mut self) {
+        if self.plan.has(Extra::IgnoredLimits) || self.plan.unlimited == Some(Side::Creditor) {
             self.overlaps_until = self.now.after(RESOLUTION);
         }
     }

@@ -433,9 +433,13 @@ impl<T: ResourceType> World<T> {
 
     /// Executes the network operations that a process has requested.
     pub(super) fn carry(&mut self, index: usize) {
-        for out in core::mem::take(&mut self.out.list) {
+        for mut out in core::mem::take(&mut self.out.list) {
+            if self.plan.has(Extra::IgnoredLimits) {
+                Self::ignore_limits(&mut out);
+            }
             match out {
-                _ if self.is_lost_announcement(&out) => {}
+                _ if self.plan.has(Extra::LostAnnouncements) && self.is_lost_announcement(&out) => {
+                }
                 Out::Connect(id, root) => {
                     let Some(to) = self.process_of(root) else {
                         continue;

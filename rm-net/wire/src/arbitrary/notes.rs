@@ -68,12 +68,14 @@ fn announcement_ack() -> impl Strategy<Value = AnnouncementAck> {
         Just(Verdict::Recalling),
         Just(Verdict::InUse),
     ];
-    (any::<(u64, u32, bool)>(), limit_ids(), vec(verdict, 0..3)).prop_map(
-        |((number, answered, is_informed), siblings, verdicts)| AnnouncementAck {
+    let fields = any::<(u64, u32, bool, bool)>();
+    (fields, limit_ids(), vec(verdict, 0..3)).prop_map(
+        |((number, answered, is_informed, is_out_of_room), siblings, verdicts)| AnnouncementAck {
             number,
             answered,
             siblings,
             is_informed,
+            is_out_of_room,
             verdicts,
         },
     )
