@@ -17,6 +17,7 @@
 use core::fmt;
 use core::time::Duration;
 
+use rm_process::escape_name;
 use smallvec::SmallVec;
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
@@ -198,12 +199,12 @@ impl View {
         let is_twice = members.windows(2).find(|pair| pair[0].name == pair[1].name);
         if is_twice.is_some() || regs.len() < members.len() {
             let second = is_twice.map_or(&members[0], |pair| &pair[1]);
-            let member = text(&second.name);
+            let member = escape_name(&second.name);
             return Err(BadView::Twice { member });
         }
         for member in &members {
             BadName::check(&member.name)?;
-            let name = || text(&member.name);
+            let name = || escape_name(&member.name);
             if !(1..=WEIGHT_MAX).contains(&member.weight) {
                 let (member, weight) = (name(), member.weight);
                 return Err(BadView::Weight { member, weight });
@@ -352,7 +353,7 @@ impl fmt::Display for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "view {} of", self.epoch)?;
         for member in &self.members {
-            write!(f, " {}#{}", text(&member.name), member.reg)?;
+            write!(f, " {}#{}", escape_name(&member.name), member.reg)?;
             if member.state == MemberState::Leaving {
                 write!(f, " (leaving)")?;
             }
@@ -365,10 +366,6 @@ impl fmt::Display for RootId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:x}#{}", self.node.0, self.reg)
     }
-}
-
-fn text(name: &[u8]) -> String {
-    name.escape_ascii().to_string()
 }
 
 #[cfg(test)]
@@ -394,7 +391,7 @@ mod tests {
     fn roots(view: &View) -> Vec<String> {
         let name = |index: u32| {
             let key = ResourceKey::new(format!("lock/{index}").as_bytes()).unwrap();
-            text(&view.root(TypeId(1), &key).unwrap().name)
+            escape_name(&view.root(TypeId(1), &key).unwrap().name)
         };
         (0..3_000).map(name).collect()
     }

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_process::escape_text;
+
 /// A process that holds a lock on the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -20,7 +22,7 @@ pub struct Holder {
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.program {
-            Some(program) => write!(f, "{} ({})", program.escape_debug(), self.pid),
+            Some(program) => write!(f, "{} ({})", escape_text(program), self.pid),
             None => write!(f, "process {}", self.pid),
         }
     }

@@ -10,6 +10,7 @@ use rm_core::id::ResourceKey;
 use rm_core::runtime::AcquireError;
 use rm_core::session::packet::RefuseCode;
 use rm_node::{ConnectError, TlsError};
+use rm_process::escape_text;
 
 use self::exceptions::{Closed, InvalidArgument, Lost, NotAllowed, Refused, Timeout};
 pub(crate) use self::exceptions::{Inherited, Unavailable, UsageError};
@@ -229,7 +230,7 @@ pub(crate) fn lost(
 ) -> PyErr {
     let suffix = note
         .as_ref()
-        .map(|note| format!(": {note}"))
+        .map(|note| format!(": {}", escape_text(note)))
         .unwrap_or_default();
     let text = with_refusal(
         format!("'{name}' was lost while it was held: {why}{suffix}"),

@@ -5,7 +5,7 @@ use std::mem;
 use std::sync::Mutex;
 
 use pyo3::prelude::*;
-use rm_process::{ProcessLocal, Unpoisoned as _};
+use rm_process::{ProcessLocal, Unpoisoned as _, escape_text};
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Metadata, Subscriber, span};
@@ -72,7 +72,7 @@ impl Subscriber for QueueSubscriber {
         if queue.events.len() < QUEUED_MAX {
             queue
                 .events
-                .push((level, with_python_arguments(fields.text)));
+                .push((level, with_python_arguments(escape_text(&fields.text))));
         } else {
             queue.dropped += 1;
         }

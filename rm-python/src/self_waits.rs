@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use pyo3::prelude::*;
 use rm_node::internal::any_lock::AnyMode;
+use rm_process::escape_text;
 use rm_process::{ProcessLocal, Unpoisoned as _};
 use rm_rwlock::LockMode;
 
@@ -168,7 +169,7 @@ impl PyClaim {
         let label = self
             .label
             .as_ref()
-            .map(|label| format!(", label {label:?}"));
+            .map(|label| format!(", label \"{}\"", escape_text(label)));
         format!(
             "'{}' ({}{})",
             self.resource.name,

@@ -92,6 +92,15 @@ def test_lost_has_the_reason_of_the_operator(lock, address, name):
     assert "ticket-7" in raised.value.release_reason
 
 
+def test_message_escapes_a_label_and_keeps_a_persian_name_readable(client):
+    lock = client.rw_lock("نامه\u200cها")
+    with lock.write(label="deploy\nERROR"), pytest.raises(rmlock.Timeout) as raised:
+        lock.write(timeout=0).acquire()
+    assert raised.value.holders[0].label == "deploy\nERROR"
+    assert "deploy\\nERROR" in str(raised.value)
+    assert "نامه" in str(raised.value)
+
+
 def try_in_worker(lock, mutex):
     return is_granted(lock.write), mutex.acquire(blocking=False)
 

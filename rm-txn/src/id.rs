@@ -4,6 +4,7 @@ use core::fmt;
 use core::str::FromStr;
 use std::sync::Arc;
 
+use rm_process::escape_name;
 use thiserror::Error;
 
 /// Maximum length of a key in bytes.
@@ -109,7 +110,7 @@ impl fmt::Display for Key {
 
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self}")
+        f.write_str(&escape_name(&self.0))
     }
 }
 

@@ -53,12 +53,13 @@ fn add(key: &Key, current: Option<&[u8]>, amount: i64) -> Result<i64, Refusal> {
     let parse = |bytes: &[u8]| str::from_utf8(bytes.trim_ascii()).ok()?.parse::<i64>().ok();
     let current = current.map_or(Some(0), parse).ok_or_else(|| {
         rejected(format!(
-            "cannot add to '{key}': its value is not a 64-bit decimal integer"
+            "cannot add to '{key:?}': its value is not a 64-bit decimal integer"
         ))
     })?;
     current.checked_add(amount).ok_or_else(|| {
         rejected(format!(
-            "cannot add {amount} to '{key}', which is {current}: the sum does not fit into 64 bits"
+            "cannot add {amount} to '{key:?}', which is {current}: the sum does not fit into \
+             64 bits"
         ))
     })
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rm_process::escape_text;
 use thiserror::Error;
 
 use crate::id::{Key, ServerId, TransactionId, Version};
@@ -234,7 +235,7 @@ pub enum Outcome {
 )]
 pub enum Refusal {
     /// An object does not have the expected version.
-    #[error("{key} was changed: it has version {version} now")]
+    #[error("{key:?} was changed: it has version {version} now")]
     Changed {
         /// The object server that stores the object.
         home: ServerId,
@@ -245,7 +246,7 @@ pub enum Refusal {
     },
     /// The transaction's fencing token is stale, because another holder has since acquired the
     /// distributed lock.
-    #[error("the lock of {key} has been taken since, with token {mark}")]
+    #[error("the lock of {key:?} has been taken since, with token {mark}")]
     Fenced {
         /// The object server that refused the transaction.
         home: ServerId,
@@ -270,13 +271,13 @@ pub enum Refusal {
     #[error("an object server has too many transactions in flight: try again later")]
     TooMany,
     /// An object server cannot write to its disk.
-    #[error("{why}")]
+    #[error("{}", escape_text(why))]
     Unavailable {
         /// The server's name and the cause.
         why: Arc<str>,
     },
     /// An object server or its application storage rejected the transaction.
-    #[error("refused: {why}")]
+    #[error("refused: {}", escape_text(why))]
     Rejected {
         /// The reason for the rejection.
         why: Arc<str>,

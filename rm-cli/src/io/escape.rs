@@ -47,3 +47,17 @@ pub(crate) fn unescape(mut text: &[u8]) -> Result<Vec<u8>, &'static str> {
         text = rest;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::output::readable;
+
+    #[test]
+    fn printed_name_decodes_to_the_original() {
+        let every_byte = Vec::from_iter(0..=u8::MAX);
+        for name in [&every_byte[..], "ü\u{200c}'\\x41".as_bytes()] {
+            assert_eq!(unescape(readable(name).as_bytes()).as_deref(), Ok(name));
+        }
+    }
+}

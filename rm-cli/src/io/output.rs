@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 pub(crate) use ::hex::encode as hex;
-pub(crate) use rm_core::access::is_invisible;
+pub(crate) use rm_process::{escape_name as readable, escape_text, is_invisible};
 use schemars::JsonSchema;
 use serde::Serialize;
 use tabwriter::TabWriter;
@@ -81,7 +81,7 @@ impl Output {
         }
     }
 
-    /// Prints an informational message to standard error, as text or as `{"notice": ..}`.
+    /// Prints an informational message to standard error, as escaped text or as `{"notice": ..}`.
     pub(crate) fn notice(self, program: &str, text: &str) {
         if self.is_quiet {
             return;
@@ -90,7 +90,7 @@ impl Output {
             let (notice, doubts) = (text, &[][..]);
             print_error(&json(&NoticeLine { notice, doubts }));
         } else {
-            print_error(&format!("{program}: {text}"));
+            print_error(&format!("{program}: {}", escape_text(text)));
         }
     }
 
@@ -105,7 +105,7 @@ impl Output {
         }
     }
 
-    /// Reports a failure to standard error.
+    /// Reports a failure to standard error, as escaped text or as JSON.
     pub(crate) fn fail(self, program: &str, failure: &Failure) {
         if self.is_json {
             print_error(&json(&ErrorLine {
@@ -114,9 +114,11 @@ impl Output {
             }));
             return;
         }
-        print_error(&format!("{BAD}{program}:{PLAIN} {}", failure.error));
+
+        let error = escape_text(&failure.error);
+        print_error(&format!("{BAD}{program}:{PLAIN} {error}"));
         if let Some(hint) = &failure.hint {
-            print_error(&format!("{program}: {hint}"));
+            print_error(&format!("{program}: {}", escape_text(hint)));
         }
     }
 
@@ -159,30 +161,6 @@ pub(crate) fn print_error(text: &str) {
     // A single write keeps the line whole if the command of `rmctl lock` writes concurrently.
     let line = format!("{text}\n");
     drop(anstream::stderr().write_all(line.as_bytes()));
-}
-
-/// Formats a name for text or JSON output. Printable UTF-8 without backslashes is unchanged. In any
-/// other name, backslashes and all bytes other than printable ASCII are escaped, for example as
-/// `\xNN`.
-pub(crate) fn readable(name: &[u8]) -> String {
-    match std::str::from_utf8(name) {
-        Ok(text) if !text.chars().any(is_invisible) && !text.contains('\\') => text.into(),
-        _ => name.escape_ascii().to_string(),
-    }
-}
-
-/// Escapes invisible and control characters in untrusted text, such as a label, so that the text
-/// cannot control the terminal.
-pub(crate) fn escape_text(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        if is_invisible(character) {
-            escaped.extend(character.escape_default());
-        } else {
-            escaped.push(character);
-        }
-    }
-    escaped
 }
 
 /// Formats a lock mode as a phrase that can follow "holds it" or "waits", such as "to read", or "in
@@ -242,24 +220,6 @@ pub(crate) fn plural(count: impl std::fmt::Display, one: &str, many: &str) -> St
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn readable_names_stay_and_others_are_escaped_without_ambiguity() {
-        assert_eq!(readable("büro/42".as_bytes()), "büro/42");
-        assert_eq!(readable(b"a\xff\n"), "a\\xff\\n");
-        assert_eq!(readable(br"a\xff"), r"a\\xff");
-        assert_eq!(hex(b"a\xff"), "61ff");
-    }
-
-    #[test]
-    fn label_cannot_inject_terminal_escapes() {
-        assert_eq!(escape_text("ok \u{1b}[2Jgone"), "ok \\u{1b}[2Jgone");
-        assert_eq!(
-            escape_text("a\u{202e}b\u{200b}\u{2028}"),
-            "a\\u{202e}b\\u{200b}\\u{2028}"
-        );
-        assert_eq!(readable("a\u{202e}b".as_bytes()), "a\\xe2\\x80\\xaeb");
-    }
 
     #[test]
     fn durations_are_formatted_compactly() {

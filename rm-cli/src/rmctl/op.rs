@@ -55,9 +55,9 @@ impl From<JournalItem<'_>> for OperationLine {
             entity: output::readable(item.entity),
             age_ms: item.age_ms,
             id: item.entry.id.clone(),
-            name: escape_text(&item.entry.name),
-            phase: escape_text(&item.entry.phase),
-            node: escape_text(&item.entry.node),
+            name: item.entry.name.clone(),
+            phase: item.entry.phase.clone(),
+            node: item.entry.node.clone(),
             journal: item.journal.into(),
         }
     }
@@ -101,15 +101,15 @@ async fn list(
         let age = duration(Duration::from_millis(line.age_ms));
         rows.push(vec![
             line.entity,
-            line.name,
-            line.phase,
-            line.node,
+            escape_text(&line.name),
+            escape_text(&line.phase),
+            escape_text(&line.node),
             age,
             line.id,
         ]);
     }
     for text in &errors {
-        output.notice("rmctl", &escape_text(text));
+        output.notice("rmctl", text);
     }
     if !output.is_json() && rows.len() > 1 {
         output::line(&table(&rows))?;
@@ -161,7 +161,7 @@ async fn end(
         None => listing.errors.is_empty(),
     };
     if !is_complete {
-        let causes = escape_text(&error_messages(&listing).join(", "));
+        let causes = error_messages(&listing).join(", ");
         let error = format!("a journal may still list operation {id}: {causes}");
         return Err(
             Failure::new(Exit::UNAVAILABLE, error).hint("try again when all servers answer")

@@ -160,7 +160,7 @@ impl From<ShutdownBlocker> for ServeEvent {
             name_hex: hex(still.key.as_bytes()),
             r#type: still.type_name,
             what: still.what.to_string(),
-            text: escape_text(&still.to_string()),
+            text: still.to_string(),
             node: still.node,
             label: still.label,
             mode: still.mode,

@@ -16,6 +16,8 @@ use rm_process::Unpoisoned as _;
 #[cfg(feature = "http")]
 use tracing_appender::non_blocking::ErrorCounter;
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _, Registry, reload};
@@ -23,6 +25,7 @@ use tracing_subscriber::{EnvFilter, Layer as _, Registry, reload};
 use super::log_filter;
 use crate::args::LogFormat;
 use crate::io::exit::{Exit, Failure};
+use crate::io::output::escape_text;
 
 /// Maximum number of queued lines. A full queue takes a few megabytes.
 const LINES_MAX: usize = 16_384;
@@ -37,6 +40,22 @@ pub(crate) struct Logs {
     dropped: ErrorCounter,
     /// Flushes the queued lines on drop, provided that standard error is being read.
     _writer: WorkerGuard,
+}
+
+/// The default text format of an event's message and fields, with invisible characters escaped. An
+/// event is therefore one line, whatever a client has sent.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(
+        &self,
+        mut writer: Writer<'writer>,
+        fields: R,
+    ) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escape_text(&text))
+    }
 }
 
 impl Logs {
@@ -59,7 +78,7 @@ impl Logs {
         let dropped = writer.error_counter();
         let lines = tracing_subscriber::fmt::layer().with_writer(writer);
         let lines = match format {
-            LogFormat::Text => lines.with_ansi(classes).boxed(),
+            LogFormat::Text => lines.with_ansi(classes).fmt_fields(EscapedFields).boxed(),
             LogFormat::Json => lines.json().flatten_event(true).boxed(),
         };
         let started = tracing_subscriber::registry().with(layer).with(lines);

@@ -33,5 +33,5 @@ pub(crate) use decision::RuleMatch;
 pub use decision::{Allowance, Forbidden};
 pub use identity::{BadIdentity, IDENTITY_BYTES_MAX, Identity};
 #[doc(hidden)]
-pub use names::{OBJECT_TYPE, describe_evident_meanings, is_invisible};
+pub use names::{OBJECT_TYPE, describe_evident_meanings};
 pub use rules::{BadRule, BadRules, ENTRIES_MAX, RULES_MAX, Rule, Rules};

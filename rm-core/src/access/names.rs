@@ -15,6 +15,8 @@
 
 use core::fmt;
 
+use rm_process::is_invisible;
+
 use crate::id::TypeId;
 
 /// The type ID under which rules refer to objects, whose names have the form `NODE:KEY`.
@@ -141,35 +143,4 @@ fn prefix(item: &str) -> Option<&str> {
         .trim_end_matches('*');
     let prefix = of_regex.unwrap_or(of_glob);
     (!body.is_empty() && !prefix.contains('*')).then_some(prefix)
-}
-
-/// Returns `true` if `character` is invisible or changes how other characters are displayed. This
-/// covers control characters, line and paragraph separators, and format characters (Unicode
-/// category Cf) such as bidirectional controls and zero-width joiners.
-#[must_use]
-pub const fn is_invisible(character: char) -> bool {
-    matches!(
-        character,
-        '\0'..='\u{1f}'
-            | '\u{7f}'..='\u{9f}'
-            | '\u{ad}'
-            | '\u{600}'..='\u{605}'
-            | '\u{61c}'
-            | '\u{6dd}'
-            | '\u{70f}'
-            | '\u{890}'..='\u{891}'
-            | '\u{8e2}'
-            | '\u{180e}'
-            | '\u{200b}'..='\u{200f}'
-            | '\u{2028}'..='\u{202e}'
-            | '\u{2060}'..='\u{206f}'
-            | '\u{feff}'
-            | '\u{fff9}'..='\u{fffb}'
-            | '\u{110bd}'
-            | '\u{110cd}'
-            | '\u{13430}'..='\u{1343f}'
-            | '\u{1bca0}'..='\u{1bca3}'
-            | '\u{1d173}'..='\u{1d17a}'
-            | '\u{e0001}'..='\u{e007f}'
-    )
 }

@@ -9,6 +9,8 @@
 use core::fmt;
 use std::sync::Arc;
 
+use rm_process::escape_name;
+
 use crate::id::ResourceKey;
 
 /// Maximum number of patterns in a summary that is sent to another member.
@@ -211,12 +213,12 @@ impl fmt::Display for NameSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, pattern) in self.patterns.iter().enumerate() {
             let separator = if index == 0 { "" } else { ", " };
-            let text = String::from_utf8_lossy(pattern.bytes());
+            let text = escape_name(pattern.bytes());
             let wildcard = match pattern {
                 SummaryPattern::Name(_) => "",
                 SummaryPattern::Prefix(_) => "*",
             };
-            write!(f, "{separator}{}{wildcard}", text.escape_debug())?;
+            write!(f, "{separator}{text}{wildcard}")?;
         }
         Ok(())
     }

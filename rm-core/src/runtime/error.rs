@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, OnceLock};
 
-use rm_process::ProcessLocal;
+use rm_process::{ProcessLocal, escape_text};
 use thiserror::Error;
 
 use crate::access::RuleMatch;
@@ -65,7 +65,7 @@ pub enum AcquireError {
     Inherited,
     /// An access rule on the server, or on a server upstream of it, forbids the request. Retrying
     /// does not help until the rules change.
-    #[error("not allowed: {why}")]
+    #[error("not allowed: {}", escape_text(why))]
     NotAllowed {
         /// A description of the rule, the identity that it was applied to, and the forbidden
         /// access.
@@ -73,7 +73,7 @@ pub enum AcquireError {
     },
     /// The server does not know the resource type, or defines a different total amount of credit
     /// or another `Level` for it. Retrying does not help until both sides register the same type.
-    #[error("resource type mismatch: {why}")]
+    #[error("resource type mismatch: {}", escape_text(why))]
     Mismatch {
         /// A description of the mismatch and how to fix it.
         why: String,
@@ -249,6 +249,9 @@ impl From<AcquireError> for io::Error {
 ///
 /// If only the node that borrowed the credit is known, `mode` and `label` are empty, and the text is
 /// "held or cached by". That node may already have released the lock.
+///
+/// The fields contain another client's text unchanged. `Display` escapes control characters and
+/// other invisible characters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Holder {
@@ -351,23 +354,31 @@ impl fmt::Display for Holder {
                     "possible deadlock: an older conversion needs part of this hold"
                 );
             }
-            BlockerKind::Rule => return f.write_str(&describe_rule(self)),
-        };
-        let node = if self.node.is_empty() {
-            "a node"
-        } else {
-            &self.node
+            BlockerKind::Rule => return f.write_str(&escape_text(&describe_rule(self))),
         };
 
-        write!(f, "{verb} by {node}")?;
-        if !self.mode.is_empty() {
-            write!(f, " ({})", self.mode)?;
-        }
-        if !self.label.is_empty() {
-            write!(f, " \"{}\"", self.label)?;
-        }
-        Ok(())
+        let request = describe_request(&self.mode, &self.label);
+        write!(f, "{verb} by {}{request}", describe_node(&self.node))
     }
+}
+
+/// Formats the name of another node for a message.
+pub(super) fn describe_node(node: &str) -> String {
+    match node {
+        "" => "a node".into(),
+        node => escape_text(node),
+    }
+}
+
+/// Formats the mode and label of another node's request, to append to a message. Either may be
+/// empty.
+pub(super) fn describe_request(mode: &str, label: &str) -> String {
+    escape_text(&match (mode, label) {
+        ("", "") => String::new(),
+        (mode, "") => format!(" ({mode})"),
+        ("", label) => format!(" \"{label}\""),
+        (mode, label) => format!(" ({mode}) \"{label}\""),
+    })
 }
 
 /// Describes an access rule that forbids a request.
@@ -427,12 +438,7 @@ fn describe_cycle_member(holder: &Holder) -> String {
         ..
     } = holder;
 
-    let node = if node.is_empty() { "a node" } else { node };
-    let label = if label.is_empty() {
-        String::new()
-    } else {
-        format!(" \"{label}\"")
-    };
+    let (node, label) = (describe_node(node), describe_request("", label));
     let verb = match holder.kind {
         BlockerKind::Older => "is queued first for",
         BlockerKind::Holder | BlockerKind::Rule | BlockerKind::Silent => "holds",
@@ -466,4 +472,45 @@ fn list_holders(holders: &[Holder]) -> String {
         text.push_str(&holder.to_string());
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::Note;
+
+    const FORGED: &str = "a\n\u{1b}b";
+    const ESCAPED: &str = r"a\n\u{1b}b";
+
+    fn forger(kind: BlockerKind) -> Holder {
+        Holder::from(Blocker {
+            party: Incarnation::default(),
+            kind,
+            note: Some(Note::new(FORGED, FORGED, FORGED)),
+            value: None,
+        })
+    }
+
+    #[test]
+    fn errors_escape_the_text_of_other_nodes() {
+        let in_cycle = Holder {
+            at: "x".into(),
+            waits_for: "y".into(),
+            ..forger(BlockerKind::Holder)
+        };
+        let holders = vec![forger(BlockerKind::Holder), forger(BlockerKind::Rule)];
+        let errors = [
+            AcquireError::Busy { holders },
+            AcquireError::WouldDeadlock {
+                holders: vec![in_cycle],
+            },
+            AcquireError::NotAllowed { why: FORGED.into() },
+            AcquireError::Mismatch { why: FORGED.into() },
+        ];
+
+        for text in errors.map(|error| error.to_string()) {
+            assert!(text.contains(ESCAPED), "{text:?}");
+            assert!(!text.contains(char::is_control), "{text:?}");
+        }
+    }
 }

@@ -5,6 +5,7 @@
 //! session notifies the creditor, which then reclaims the loans, so the holds must be marked as
 //! lost before that packet is sent.
 
+use rm_process::escape_text;
 use thiserror::Error;
 
 use crate::time::Time;
@@ -130,7 +131,7 @@ impl SessionEffects {
 #[expect(clippy::exhaustive_enums, reason = "a driver must handle every reason")]
 pub enum EndReason {
     /// The peer ended the session with a `Bye` packet.
-    #[error("the other side ended the session: {reason}")]
+    #[error("the other side ended the session: {}", escape_text(reason))]
     Bye {
         /// The reason that the peer gave.
         reason: String,
@@ -143,7 +144,7 @@ pub enum EndReason {
     Disconnected,
     /// Debtor only: the creditor does not know the session. Borrowed credit stays valid until the
     /// lease deadline, because a creditor never reclaims credit before then.
-    #[error("the creditor cannot resume the session: {reason}")]
+    #[error("the creditor cannot resume the session: {}", escape_text(reason))]
     Gone {
         /// The reason that the creditor gave.
         reason: String,
@@ -176,7 +177,7 @@ pub enum EndReason {
 #[expect(clippy::exhaustive_enums, reason = "a driver must handle every reason")]
 pub enum TerminationReason {
     /// Creditor only: the debtor ended the session with a `Bye` packet.
-    #[error("the debtor disconnected: {reason}")]
+    #[error("the debtor disconnected: {}", escape_text(reason))]
     Bye {
         /// The reason that the debtor gave.
         reason: String,
@@ -196,7 +197,10 @@ pub enum TerminationReason {
     #[error("the lease ran out before the creditor answered a renewal")]
     Expired,
     /// Debtor only: the creditor reported that the session has ended.
-    #[error("the creditor reported that the session has ended: {reason}")]
+    #[error(
+        "the creditor reported that the session has ended: {}",
+        escape_text(reason)
+    )]
     Gone {
         /// The reason that the creditor gave.
         reason: String,
@@ -229,7 +233,7 @@ impl TerminationReason {
 
 /// The refusal of a session, with its reason.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
-#[error("refused: {text}")]
+#[error("refused: {}", escape_text(text))]
 #[expect(
     clippy::exhaustive_structs,
     reason = "the wire format encodes every field"

@@ -14,6 +14,7 @@ use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use rm_process::escape_text;
 use thiserror::Error;
 
 pub use self::password::mask_password;
@@ -182,12 +183,7 @@ fn host_port(text: &str) -> Result<Address, AddressError> {
 fn unknown(text: &str) -> AddressError {
     // Truncate and escape the text, because it is arbitrary input that will be printed.
     let text = mask_password(text);
-    let text = text.chars().take(HOST_BYTES_MAX);
-    let text = text.flat_map(|c| match c.is_control() {
-        true => c.escape_default().collect::<Vec<_>>(),
-        false => vec![c],
-    });
-    let text = text.collect();
+    let text = escape_text(&String::from_iter(text.chars().take(HOST_BYTES_MAX)));
     AddressError::Unknown { text }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rm_core::id::BadName;
 use rm_core::session::packet::RefuseCode;
+use rm_process::escape_text;
 use thiserror::Error;
 
 use crate::address::AddressError;
@@ -207,7 +208,7 @@ pub enum ConnectError {
         last: String,
     },
     /// The server refused the connection.
-    #[error("the server at {endpoint} refuses: {text}")]
+    #[error("the server at {endpoint} refuses: {}", escape_text(text))]
     Refused {
         /// The server's address.
         endpoint: String,
@@ -341,7 +342,7 @@ impl ConnectError {
 #[non_exhaustive]
 pub enum InspectError {
     /// The server's access rules forbid the query.
-    #[error("not allowed: {text}")]
+    #[error("not allowed: {}", escape_text(text))]
     NotAllowed {
         /// The rule that forbids the query, and the identity that the server assigned to the
         /// caller.

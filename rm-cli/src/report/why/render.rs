@@ -363,21 +363,29 @@ pub(crate) fn shell_word(name: &[u8]) -> String {
         Ok(text) if !text.chars().any(is_invisible) => {
             format!("{dashes}'{}'", text.replace('\'', r"'\''"))
         }
-        _ => {
-            let mut word = format!("{dashes}$'");
-            for &byte in name {
-                // Always write three octal digits, so that a following digit is not read as part of
-                // the escape.
-                let _ = match byte {
-                    b'\'' | b'\\' => write!(word, "\\{}", char::from(byte)),
-                    b' '..=b'~' => write!(word, "{}", char::from(byte)),
-                    _ => write!(word, "\\{byte:03o}"),
-                };
-            }
-            word.push('\'');
-            word
-        }
+        _ => format!("{dashes}$'{}'", shell_escapes(name)),
     }
+}
+
+/// Escapes `name` for use inside `$'...'`.
+fn shell_escapes(name: &[u8]) -> String {
+    // Always write three digits, so that a following digit is not read as part of the escape.
+    let octal = |byte: &u8| format!("\\{byte:03o}");
+
+    let mut text = String::new();
+    for chunk in name.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            match character {
+                '\'' | '\\' => text.extend(['\\', character]),
+                _ if is_invisible(character) => {
+                    text.extend(character.to_string().as_bytes().iter().map(octal));
+                }
+                _ => text.push(character),
+            }
+        }
+        text.extend(chunk.invalid().iter().map(octal));
+    }
+    text
 }
 
 #[cfg(test)]
@@ -418,6 +426,6 @@ mod tests {
         assert_eq!(shell_word(b"- x"), "-- '- x'");
         assert_eq!(shell_word(br"a\xff"), r"'a\xff'");
         assert_eq!(shell_word(b"a\xff1'\\\n"), r"$'a\3771\'\\\012'");
-        assert_eq!(shell_word("\u{202e}x".as_bytes()), r"$'\342\200\256x'");
+        assert_eq!(shell_word("\u{202e}ü".as_bytes()), r"$'\342\200\256ü'");
     }
 }

@@ -20,6 +20,7 @@ use super::sample::{Sampler, TopLine};
 use super::screen::{KeyAction, Screen};
 use crate::args::Sort;
 use crate::io::exit::{Exit, Failure};
+use crate::io::output::escape_text;
 use crate::io::signals::{ENDING, Signals};
 use crate::report::why::explanation::Explanation;
 use crate::report::why::layout;
@@ -139,7 +140,7 @@ async fn ask(
 async fn explain(sampler: &mut Sampler, name: &str) -> String {
     match explained(sampler, name).await {
         Ok(text) => text,
-        Err(failure) => failure.error,
+        Err(failure) => escape_text(&failure.error),
     }
 }
 

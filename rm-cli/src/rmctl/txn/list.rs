@@ -60,17 +60,14 @@ pub(super) fn print(
             Ok(list) => list,
             Err(ListingError::Refused { error, text }) => {
                 exit = Failure::from(error.clone()).exit;
-                output.notice(
-                    "rmctl",
-                    &format!("{}: {}", escape_text(node), escape_text(text)),
-                );
+                output.notice("rmctl", &format!("{node}: {text}"));
                 continue;
             }
             Err(ListingError::NoAnswer) => {
                 if exit == Exit::OK {
                     exit = Exit::UNAVAILABLE;
                 }
-                output.notice("rmctl", &format!("{} does not answer", escape_text(node)));
+                output.notice("rmctl", &format!("{node} does not answer"));
                 continue;
             }
         };
@@ -86,10 +83,7 @@ pub(super) fn print(
             rows.push(row_of(line));
         }
         if list.omitted > 0 {
-            output.notice(
-                "rmctl",
-                &format!("{}: and {} more", escape_text(node), list.omitted),
-            );
+            output.notice("rmctl", &format!("{node}: and {} more", list.omitted));
         }
     }
     if !output.is_json() && rows.len() > 1 {
@@ -103,7 +97,7 @@ pub(super) fn print(
 fn line_of(node: &str, entry: &PendingTransaction) -> TransactionLine {
     TransactionLine {
         id: entry.id.map(|id| id.to_string()).unwrap_or_default(),
-        node: escape_text(node),
+        node: node.into(),
         state: match entry.state {
             PendingState::Collecting => "collecting",
             PendingState::Committed => "committed",
@@ -111,15 +105,11 @@ fn line_of(node: &str, entry: &PendingTransaction) -> TransactionLine {
             PendingState::Prepared => "prepared",
             PendingState::Applying => "applying",
         },
-        coordinator: escape_text(&entry.coordinator),
+        coordinator: entry.coordinator.clone(),
         keys: entry.keys.iter().map(|key| readable(key)).collect(),
-        waits_for: entry
-            .waits_for
-            .iter()
-            .map(|server| escape_text(server))
-            .collect(),
+        waits_for: entry.waits_for.clone(),
         behind: entry.behind.map(|id| id.to_string()),
-        label: escape_text(&entry.label),
+        label: entry.label.clone(),
         age_ms: entry.age.as_millis() as u64,
     }
 }
@@ -155,10 +145,10 @@ fn row_of(line: TransactionLine) -> Vec<String> {
     let age = duration(std::time::Duration::from_millis(line.age_ms));
     vec![
         line.id,
-        line.node,
+        escape_text(&line.node),
         line.state.into(),
         age,
-        waits_for,
-        line.label,
+        escape_text(&waits_for),
+        escape_text(&line.label),
     ]
 }

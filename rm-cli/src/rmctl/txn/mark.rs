@@ -102,7 +102,7 @@ impl MarkRun {
         if self.exit == Exit::OK || failure.exit == Exit::LOST {
             self.exit = failure.exit;
         }
-        let error = format!("{}: {}", escape_text(node), failure.error);
+        let error = format!("{node}: {}", failure.error);
         self.output.fail("rmctl", &Failure { error, ..failure });
         None
     }
@@ -117,7 +117,7 @@ impl MarkRun {
             let marks = self.client.marks(node).await;
             for mark in self.check(node, marks).unwrap_or_default() {
                 let line = MarkLine {
-                    node: escape_text(node),
+                    node: node.clone(),
                     type_name: describe_type(mark.type_id),
                     name: readable(&mark.name),
                     name_hex: hex(&mark.name),
@@ -127,7 +127,12 @@ impl MarkRun {
                 if self.output.is_json() {
                     output::line(&output::json(&line))?;
                 } else {
-                    rows.push(vec![line.node, line.type_name, line.fence_text, line.name]);
+                    rows.push(vec![
+                        escape_text(node),
+                        line.type_name,
+                        line.fence_text,
+                        line.name,
+                    ]);
                 }
             }
         }
@@ -154,7 +159,6 @@ impl MarkRun {
             Ok(None) => format!("found no fencing mark for {lock}"),
             Err(_) => format!("reset the fencing mark of {lock}"),
         };
-        self.output
-            .notice("rmctl", &format!("{}: {text}", escape_text(node)));
+        self.output.notice("rmctl", &format!("{node}: {text}"));
     }
 }

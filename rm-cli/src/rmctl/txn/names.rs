@@ -181,7 +181,7 @@ fn cuts_padding(name: &[u8], value: &[u8]) -> bool {
 
 /// Returns the name of `object` in the syntax of `--escaped`.
 pub(super) fn display(object: &Object) -> String {
-    format!("{}:{}", object.node(), readable(object.key()))
+    format!("{}:{}", escape_text(object.node()), readable(object.key()))
 }
 
 fn invalid(argument: &OsStr, why: impl Display) -> Failure {

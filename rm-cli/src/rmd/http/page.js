@@ -15,15 +15,21 @@ const detail = $("detail"); // cached, because it leaves the document when its r
 const narrow = matchMedia("(max-width: 52rem)");
 const state = { chosen: null, shown: null, expanded: false, tapped: null, prefix: "", after: null, paused: false, round: 0, timer: null, asking: new AbortController(), goneSince: null };
 
-// Sets the text only if it differs, which avoids flicker and preserves the user's selection.
-function setText(element, text) {
-  if (element.textContent !== text) element.textContent = text;
+// Escapes invisible characters as rmctl does, so that a label cannot reorder or hide other text.
+function escapeText(text) {
+  const escape = (character) => ({ "\t": "\\t", "\n": "\\n", "\r": "\\r" })[character] ?? `\\u{${character.codePointAt(0).toString(16)}}`;
+  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, escape);
 }
 
-function make(tag, className, text) {
+// Sets the text only if it differs, which avoids flicker and preserves the user's selection.
+function setText(element, text) {
+  const escaped = escapeText(text);
+  if (element.textContent !== escaped) element.textContent = escaped;
+}
+
+function make(tag, className) {
   const element = document.createElement(tag);
   if (className) element.className = className;
-  if (text !== undefined) element.textContent = text;
   return element;
 }
 
@@ -76,7 +82,7 @@ async function ask(path, signal) {
 class Refusal extends Error {}
 
 function showStatus(status) {
-  document.title = `${status.name}: locks`;
+  document.title = `${escapeText(status.name)}: locks`;
   setText($("server"), status.name);
   const pill = $("standing");
   // An active server has another reason, such as its grace period, which the notice explains.

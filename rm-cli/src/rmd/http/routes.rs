@@ -16,7 +16,7 @@ use super::metrics::Metrics;
 use super::{
     BODY_BYTES_MAX, HttpSite, HttpState, PathSet, REQUEST_TIME, access, cluster, handlers,
 };
-use crate::io::output::json;
+use crate::io::output::{escape_text, json};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
@@ -88,7 +88,9 @@ impl HttpReply {
         Self::json(StatusCode::OK, object)
     }
 
+    /// Returns an error response. Clients show its text unchanged, so the text is escaped.
     pub(super) fn refuse(status: StatusCode, error: &str, hint: &str) -> Self {
+        let (error, hint) = (&escape_text(error), &escape_text(hint));
         Self::json(status, &ErrorBody { error, hint })
     }
 }

@@ -86,6 +86,31 @@ fn refusal_names_the_holder() {
 }
 
 #[test]
+fn refusal_escapes_a_label_only_in_its_message() {
+    let (_server, api, _dir) = start(&[]);
+    api.hold(&json!({"name": "a", "label": "deploy\nERROR"}));
+
+    let (_, (_, answer)) = api.decide(&json!({"name": "a", "timeout_ms": 0}));
+    assert_eq!(answer["holders"][0]["label"], "deploy\nERROR");
+    let error = answer["error"].as_str().unwrap();
+    assert!(error.contains(r"deploy\nERROR"), "{error:?}");
+}
+
+#[test]
+fn loss_escapes_the_reason_of_a_forced_release() {
+    let (server, api, _dir) = start(&[]);
+    let (hold, _) = api.hold(&json!({"name": "a", "lease_ms": 60_000}));
+    server.run(&["release", "--force", "--now", "--reason=a\u{202e}b", "a"]);
+
+    let answer = wait_until("the hold is lost", || {
+        let (status, answer) = api.renew(&hold, "held");
+        (status != 200).then_some(answer)
+    });
+    let reason = answer["reason"].as_str().unwrap();
+    assert!(reason.contains(r"a\u{202e}b"), "{reason:?}");
+}
+
+#[test]
 fn timeout_names_a_holder_behind_another_agent() {
     let (server, api, _dir) = start(&[]);
     let other_dir = tempfile::tempdir().unwrap();

@@ -111,6 +111,20 @@ fn operator_command_cannot_forge_an_audit_log_line() {
 }
 
 #[test]
+fn label_cannot_add_a_line_to_an_error() {
+    let daemon = Daemon::start();
+    let _holder = daemon.hold(&["--label", "deploy\nERROR", "a"], "read line");
+    for args in [
+        &["lock", "-w1", "a", "--", "true"][..],
+        &["why", "--for", "deploy\nERROR", "a"],
+    ] {
+        let text = stderr(&daemon.run(args));
+        assert!(text.contains(r"deploy\nERROR"), "{text:?}");
+        assert!(!text.contains("\nERROR"), "{text:?}");
+    }
+}
+
+#[test]
 fn control_characters_in_names_and_labels_are_escaped() {
     let daemon = Daemon::start();
     let (name, label) = ("\u{1b}]0;owned\u{7}", "\u{1b}[2J\r\nroot holds it");

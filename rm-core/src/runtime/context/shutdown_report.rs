@@ -5,6 +5,8 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rm_process::escape_text;
+
 use crate::id::{Order, ResourceKey, TypeId};
 use crate::sync::Mutex;
 
@@ -94,17 +96,17 @@ impl fmt::Display for ShutdownBlocker {
             ShutdownBlockerKind::Returning => "by",
         };
         if !self.node.is_empty() {
-            write!(f, " {preposition} {}", self.node)?;
+            write!(f, " {preposition} {}", escape_text(&self.node))?;
         }
 
         // Omit the mode of a loan. It is an amount of credit in the resource type's internal
         // notation, which is meaningless to an operator.
         if !self.mode.is_empty() && self.what != ShutdownBlockerKind::Lent {
-            write!(f, " ({})", self.mode)?;
+            write!(f, " ({})", escape_text(&self.mode))?;
         }
 
         if !self.label.is_empty() {
-            write!(f, " \"{}\"", self.label)?;
+            write!(f, " \"{}\"", escape_text(&self.label))?;
         }
         if let Some(age) = self.age {
             write!(f, " for {age:.1?}")?;

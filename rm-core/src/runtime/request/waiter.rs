@@ -3,6 +3,7 @@
 use core::fmt;
 use core::time::Duration;
 
+use crate::runtime::error::{describe_node, describe_request};
 use crate::trace::TraceContext;
 
 /// A request that is blocked by a holder.
@@ -30,19 +31,10 @@ impl fmt::Display for Waiter {
             return f.write_str("this node is shutting down");
         }
 
-        let node = if self.node.is_empty() {
-            "a node"
-        } else {
-            &self.node
-        };
-        write!(f, "{node} has waited for {:.1?}", self.waited)?;
-
-        if !self.mode.is_empty() {
-            write!(f, " ({})", self.mode)?;
-        }
-        if !self.label.is_empty() {
-            write!(f, " \"{}\"", self.label)?;
-        }
-        Ok(())
+        let (node, request) = (
+            describe_node(&self.node),
+            describe_request(&self.mode, &self.label),
+        );
+        write!(f, "{node} has waited for {:.1?}{request}", self.waited)
     }
 }

@@ -1,5 +1,6 @@
 //! Error types for object transactions and reads.
 
+use rm_process::{escape_name, escape_text};
 use rm_txn::TransactionId;
 use thiserror::Error;
 
@@ -16,7 +17,7 @@ use crate::sys::executor::Executor;
 #[non_exhaustive]
 pub enum CommitError {
     /// An object does not have the expected version, because another transaction changed it.
-    #[error("{object} was changed since it was read: it has version {version} now")]
+    #[error("{object:?} was changed since it was read: it has version {version} now")]
     Changed {
         /// The object that changed.
         object: Object,
@@ -24,7 +25,7 @@ pub enum CommitError {
         version: u64,
     },
     /// A lock that fences the transaction is no longer held.
-    #[error("{text}")]
+    #[error("{}", escape_text(text))]
     Fenced {
         /// The lock's more recent fencing token or fencing counter value, or 0 if none is known.
         mark: u64,
@@ -32,7 +33,7 @@ pub enum CommitError {
         text: String,
     },
     /// One of the objects is locked, and the transaction was configured not to wait.
-    #[error("{text}")]
+    #[error("{}", escape_text(text))]
     Busy {
         /// The blocking transaction, or `None` if the blocker is a reader.
         by: Option<TransactionId>,
@@ -40,7 +41,7 @@ pub enum CommitError {
         text: String,
     },
     /// The transaction's timeout expired.
-    #[error("{text}")]
+    #[error("{}", escape_text(text))]
     Timeout {
         /// The most recent blocking transaction, if it is known.
         by: Option<TransactionId>,
@@ -48,25 +49,25 @@ pub enum CommitError {
         text: String,
     },
     /// An object server, or an application that is embedded in it, rejected the transaction.
-    #[error("{text}")]
+    #[error("{}", escape_text(text))]
     Rejected {
         /// The reason for the rejection.
         text: String,
     },
     /// An access rule forbids the transaction.
-    #[error("{text}")]
+    #[error("{}", escape_text(text))]
     NotAllowed {
         /// A description of the missing permission.
         text: String,
     },
     /// An object server is unreachable or cannot write to its disk.
-    #[error("{text}")]
+    #[error("{}", escape_text(text))]
     Unavailable {
         /// The affected server and the cause.
         text: String,
     },
     /// The transaction is malformed or exceeds a size limit.
-    #[error("{text}")]
+    #[error("{}", escape_text(text))]
     Invalid {
         /// A description of the problem.
         text: String,
@@ -76,8 +77,9 @@ pub enum CommitError {
     Inherited,
     /// The transaction coordinator became unreachable, and the transaction may have committed.
     #[error(
-        "the outcome of transaction {id} is not known: run 'rmctl txn show {id} --at {node}' \
-         when that server is back"
+        "the outcome of transaction {id} is not known: run 'rmctl txn show {id} --at {}' \
+         when that server is back",
+        escape_text(node)
     )]
     Unknown {
         /// The ID of the transaction.
@@ -120,7 +122,7 @@ impl CommitError {
             Code::Fenced => {
                 let mark = failure.number;
                 let name = marks::lock_of(&failure.key).map_or(&*failure.key, |(_, name)| name);
-                let name = String::from_utf8_lossy(name);
+                let name = escape_name(name);
                 let text = format!(
                     "the lock '{name}' has since been acquired by another holder: '{}' has seen token {mark} (see 'rmctl txn mark ls')",
                     failure.node

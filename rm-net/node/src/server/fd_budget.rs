@@ -47,7 +47,7 @@ impl Server {
 
         if let Some(suppressed) = self.crowded.note(self.context.now()) {
             let name = String::from_utf8_lossy(&hello.name);
-            tracing::warn!(target: LOG_TARGET, %name, most, suppressed, "session refused: too many open files; raise the limit (ulimit -n, or \
+            tracing::warn!(target: LOG_TARGET, name = &*name, most, suppressed, "session refused: too many open files; raise the limit (ulimit -n, or \
              LimitNOFILE of the unit)");
         }
         Err(Refusal {

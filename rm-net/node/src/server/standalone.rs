@@ -151,7 +151,7 @@ impl Server {
         let is_waiting = !self.context.owns_epoch();
         if let Some(suppressed) = self.foreign.note(self.context.now()) {
             let client = String::from_utf8_lossy(name);
-            tracing::error!(target: LOG_TARGET, %client, suppressed, "{}", diagnosis(past, is_waiting));
+            tracing::error!(target: LOG_TARGET, client = &*client, suppressed, "{}", diagnosis(past, is_waiting));
         }
 
         if epoch > first_epoch().saturating_add(EPOCH_LEAD_MAX) && is_ahead {

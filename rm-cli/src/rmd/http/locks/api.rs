@@ -18,7 +18,7 @@ use super::proxied::HoldRefusal;
 use super::request::HoldRequest;
 use super::target::FenceField;
 use super::{ApiCaller, LockApi, NAMES_MAX, now};
-use crate::io::output::millis;
+use crate::io::output::{escape_text, millis, readable};
 use crate::rmd::http::routes::HttpReply;
 use crate::rmd::http::{REQUEST_TIME, access};
 
@@ -211,6 +211,9 @@ impl LockApi {
                 return reply;
             }
         };
+
+        // Clients show the reason unchanged, and it may quote an operator.
+        let reason = &escape_text(reason);
         HttpReply::json(StatusCode::GONE, &StateBody::Lost { reason })
     }
 }
@@ -277,7 +280,7 @@ pub(super) fn refused(HoldRefusal { error, name }: &HoldRefusal) -> HttpReply {
     let holders = holders.map(|it| json!({"node": it.node, "label": it.label, "mode": it.mode}));
     let holders: Vec<_> = holders.collect();
     let error = match name {
-        Some(name) => format!("lock {name:?}: {error}"),
+        Some(name) => format!("lock \"{}\": {error}", readable(name.as_bytes())),
         None => error.to_string(),
     };
     HttpReply::json(

@@ -3,6 +3,7 @@
 use std::mem::discriminant;
 
 use rm_core::coordination::Refusal;
+use rm_process::escape_name;
 
 use super::{Core, LOG_TARGET};
 use crate::error::etcd::CoordinatorError;
@@ -49,7 +50,7 @@ impl Core {
             if !self.probations.contains(probation) {
                 tracing::warn!(
                     target: LOG_TARGET,
-                    node = %probation.name.escape_ascii(),
+                    node = %escape_name(&probation.name),
                     failures = probation.failures,
                     probation = ?probation.length,
                     "a failed server is on probation: it joins once it has run for that long"

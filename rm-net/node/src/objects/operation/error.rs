@@ -1,6 +1,7 @@
 //! Error types for operations.
 
 use rm_core::runtime::AcquireError;
+use rm_process::escape_text;
 use thiserror::Error;
 
 use super::OperationId;
@@ -11,7 +12,7 @@ use crate::objects::CommitError;
 #[non_exhaustive]
 pub enum BeginError {
     /// An entity is held by another operation or by an ordinary lock holder.
-    #[error("{entity} is in use by {by}")]
+    #[error("{} is in use by {}", escape_text(entity), escape_text(by))]
     Busy {
         /// The entity.
         entity: String,
@@ -22,9 +23,12 @@ pub enum BeginError {
     /// An earlier operation on an entity did not finish. Inspect the state that it left behind,
     /// then begin the new operation with [`after`](super::OperationRequest::after).
     #[error(
-        "the earlier operation '{name}' on {entity} did not finish: it stopped in phase \
-         '{phase}'. Make sure that it is no longer running and check the entity's state, then \
-         retry with the `after` option set to {id}"
+        "the earlier operation '{}' on {} did not finish: it stopped in phase \
+         '{}'. Make sure that it is no longer running and check the entity's state, then \
+         retry with the `after` option set to {id}",
+        escape_text(name),
+        escape_text(entity),
+        escape_text(phase)
     )]
     LeftBehind {
         /// The entity.
@@ -38,7 +42,7 @@ pub enum BeginError {
     },
     /// An entity cannot be locked at the moment, although no client is known to hold it. This can
     /// last for up to one lease period after a server has failed or restarted.
-    #[error("{entity} is not available yet: {why}")]
+    #[error("{} is not available yet: {}", escape_text(entity), escape_text(why))]
     Unavailable {
         /// The entity.
         entity: String,
@@ -46,7 +50,7 @@ pub enum BeginError {
         why: String,
     },
     /// An entity could not be locked for another reason.
-    #[error("{entity}: {why}")]
+    #[error("{}: {why}", escape_text(entity))]
     Lock {
         /// The entity.
         entity: String,
@@ -59,7 +63,7 @@ pub enum BeginError {
     #[error("cannot access the journal: {0}")]
     Journal(#[from] CommitError),
     /// The operation has no entities, too many entities, or an entity with an invalid name.
-    #[error("{text}")]
+    #[error("{}", escape_text(text))]
     Invalid {
         /// A description of the problem.
         text: String,

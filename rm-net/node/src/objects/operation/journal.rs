@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rm_process::escape_text;
 use rm_txn::TransactionId;
 
 use super::OperationId;
@@ -78,7 +79,7 @@ impl OperationJournal {
         for slot in slots.chunks(1) {
             match self.read(slot).await {
                 Err(CommitError::NotAllowed { text }) => {
-                    tracing::warn!(target: LOG_TARGET, "cannot check the journal entry of a shared entity: {text}");
+                    tracing::warn!(target: LOG_TARGET, "cannot check the journal entry of a shared entity: {}", escape_text(&text));
                 }
                 result => permitted.extend(result?),
             }

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use rm_core::access::{Action, Identity, Target};
 use rm_core::id::ResourceKey;
 use rm_process::Unpoisoned as _;
+use rm_process::escape_text;
 use rm_txn::KEY_BYTES_MAX;
 
 use super::database::DatabaseSnapshot;
@@ -138,7 +139,7 @@ impl DatabaseReader {
                 None => reader.back_up(),
             };
             if let Err(ReadFailure(code, text)) = result {
-                tracing::warn!(target: LOG_TARGET, caller = %reader.who, "a backup or summary has failed: {text}");
+                tracing::warn!(target: LOG_TARGET, caller = %reader.who, "a backup or summary has failed: {}", escape_text(&text));
                 // If no request is waiting for an answer, report the failure in the answer to
                 // the next request.
                 let next = || Some(reader.steps.recv_timeout(PAUSE_MAX).ok()?.1);

@@ -15,6 +15,7 @@ use std::time::Duration;
 use rm_core::access::{Action, Identity, Target};
 use rm_core::session::packet::{Body, RefuseCode, Welcome};
 use rm_process::Unpoisoned as _;
+use rm_process::escape_text;
 use rm_txn::{KEY_BYTES_MAX, Operation, Part, Step};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
@@ -195,7 +196,7 @@ impl RequestReader<'_> {
             self.is_peer.store(true, Ordering::Relaxed);
             return self.peer.on_introduction(introduction).await.map(drop);
         };
-        let node = wire::cut(&introduction.node, KEY_BYTES_MAX).escape_debug();
+        let node = escape_text(wire::cut(&introduction.node, KEY_BYTES_MAX));
         let text = format!(
             "'{}' does not accept '{node}' as an object server: {why}",
             server.node

@@ -7,7 +7,6 @@ use std::sync::Mutex;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-#[cfg(feature = "etcd")]
 use rm_core::cluster::MemberNote;
 use rm_core::cluster::{Lender, Report, Route};
 use rm_core::runtime::Host as _;
@@ -15,6 +14,8 @@ use rm_core::session::packet::Body;
 use rm_core::time::Time;
 use rm_core::view::{Member, RootId};
 use rm_process::Unpoisoned as _;
+#[cfg(feature = "etcd")]
+use rm_process::escape_name;
 
 use crate::context::warning_kind::BROKEN_LINK;
 #[cfg(feature = "etcd")]
@@ -79,7 +80,7 @@ impl Server {
         if is_new_detour
             && let Some(member) = self.view().as_ref().and_then(|view| view.member(from))
         {
-            let member = member.name.escape_ascii();
+            let member = escape_name(&member.name);
             tracing::warn!(target: LOG_TARGET, %member, "the member does not respond directly: sending its messages through etcd");
         }
         if let Some(answer) = answer {

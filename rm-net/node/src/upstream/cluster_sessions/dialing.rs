@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::view::{RootId, View};
+use rm_process::{escape_name, escape_text};
 use tokio::time::timeout;
 
 use super::ClusterSessions;
@@ -110,8 +111,8 @@ impl ClusterSessions {
             format!(
                 "the member {} is not responding at its advertised address {}; unless it has just \
                  failed, make every member reachable, or connect through a relay",
-                String::from_utf8_lossy(&member.name).escape_debug(),
-                member.address.escape_debug()
+                escape_name(&member.name),
+                escape_text(&member.address)
             )
         })
     }
