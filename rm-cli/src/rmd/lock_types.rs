@@ -223,8 +223,8 @@ fn check_name(name: &Spanned<String>) -> Result<&str, Mistake> {
     }
     let start: String = text.chars().take(NAME_BYTES_MAX).collect();
     let error = format!(
-        "{start:?} is not a valid name: use 1 to {NAME_BYTES_MAX} ASCII letters, digits and \
-         punctuation"
+        "{start:?} is not a valid name: use 1 to {NAME_BYTES_MAX} bytes of letters, digits and \
+         ASCII punctuation, without spaces"
     );
     Err(Mistake::at(name, error))
 }

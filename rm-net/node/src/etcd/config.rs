@@ -68,6 +68,7 @@ impl EtcdConfig {
             .split(',')
             .map(str::trim)
             .filter(|endpoint| !endpoint.is_empty())
+            .map(|endpoint| endpoint.strip_suffix('/').unwrap_or(endpoint))
             .map(str::to_owned)
             .collect();
         if !(1..=ENDPOINTS_MAX).contains(&endpoints.len()) {
@@ -231,6 +232,12 @@ mod tests {
         ] {
             assert!(EtcdConfig::new("c", bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn trailing_slash_is_ignored() {
+        let config = EtcdConfig::new("c", "https://a:1/, b:2/").expect("good");
+        assert_eq!(config.endpoints, ["https://a:1", "b:2"]);
     }
 
     #[test]
