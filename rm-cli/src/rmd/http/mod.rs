@@ -64,6 +64,7 @@ pub(crate) mod metrics;
 mod process;
 mod query;
 mod ready;
+mod request_body;
 mod routes;
 mod visibility;
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use hyper::{Method, Request, Response, StatusCode};
@@ -15,6 +15,7 @@ use serde::Serialize;
 use super::metrics::Metrics;
 use super::{
     BODY_BYTES_MAX, HttpSite, HttpState, PathSet, REQUEST_TIME, access, cluster, handlers,
+    request_body,
 };
 use crate::io::output::{escape_text, json};
 
@@ -158,8 +159,8 @@ async fn route(
                  the server",
             );
         }
-        return match Limited::new(body, BODY_BYTES_MAX).collect().await {
-            Ok(body) => handlers::change_log(state, &body.to_bytes()),
+        return match request_body::read(body, BODY_BYTES_MAX).await {
+            Ok(body) => handlers::change_log(state, &body),
             Err(_) => HttpReply::refuse(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 "the request body is too long or incomplete",

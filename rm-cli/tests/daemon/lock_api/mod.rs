@@ -126,6 +126,15 @@ fn timeout_names_a_holder_behind_another_agent() {
 }
 
 #[test]
+fn huge_declared_body_is_refused_before_it_is_sent() {
+    let (_server, api, _dir) = start(&[]);
+    let (hold, address) = (new_hold(), &api.address);
+    let head = format!("PUT {hold} HTTP/1.1\r\nHost: {address}\r\n{JSON}");
+    let request = format!("{head}Content-Length: 100000000000\r\n\r\n");
+    assert_eq!(http::send(address, &request).status, 413);
+}
+
+#[test]
 fn plus_sign_never_hides_a_writer() {
     let (_server, api, _dir) = start(&[]);
     api.hold(&json!({"name": "a b"}));

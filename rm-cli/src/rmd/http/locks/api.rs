@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
@@ -19,8 +19,9 @@ use super::request::HoldRequest;
 use super::target::FenceField;
 use super::{ApiCaller, LockApi, NAMES_MAX, now};
 use crate::io::output::{escape_text, millis, readable};
+use crate::rmd::http::access;
+use crate::rmd::http::request_body::{self, BodyError};
 use crate::rmd::http::routes::HttpReply;
-use crate::rmd::http::{REQUEST_TIME, access};
 
 /// The lengths of a valid ID. The shortest one has room for 128 bits.
 const ID_LENGTHS: std::ops::RangeInclusive<usize> = 22..=64;
@@ -221,10 +222,9 @@ impl LockApi {
 /// Reads a JSON object. An empty body stands for an empty object.
 async fn read_json<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T, HttpReply> {
     let (head, body) = request.into_parts();
-    let body = tokio::time::timeout(REQUEST_TIME, Limited::new(body, BODY_BYTES_MAX).collect());
-    let body = match body.await {
-        Ok(Ok(body)) => body.to_bytes(),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => {
+    let body = match request_body::read(body, BODY_BYTES_MAX).await {
+        Ok(body) => body,
+        Err(BodyError::TooLong) => {
             let error = format!("the body is longer than {BODY_BYTES_MAX} bytes");
             return Err(HttpReply::refuse(
                 StatusCode::PAYLOAD_TOO_LARGE,
@@ -232,7 +232,9 @@ async fn read_json<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T,
                 "list fewer locks, or shorten `label`",
             ));
         }
-        Ok(Err(_)) | Err(_) => return Err(invalid("the body is incomplete", "send it again")),
+        Err(BodyError::Incomplete) => {
+            return Err(invalid("the body is incomplete", "send it again"));
+        }
     };
     let content_type = head
         .headers
