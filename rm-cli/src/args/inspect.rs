@@ -8,7 +8,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use rm_core::id::ResourceKey;
 
-use super::parse::{name_of, parse_duration, parse_interval};
+use super::parse::{name_of, parse_duration, parse_interval, prefix_of};
 
 #[derive(Args, Debug)]
 #[command(after_help = WHY_HELP)]
@@ -42,6 +42,7 @@ pub(crate) struct TreeArgs {
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub(crate) limit: u32,
     /// Include only names that start with this prefix
+    #[arg(value_parser = OsStringValueParser::new().try_map(prefix_of))]
     pub(crate) prefix: Option<OsString>,
 }
 
@@ -141,6 +142,7 @@ pub(crate) struct TopArgs {
     #[arg(long, value_enum, default_value_t = Sort::Moves)]
     pub(crate) sort: Sort,
     /// Include only names that start with this prefix
+    #[arg(value_parser = OsStringValueParser::new().try_map(prefix_of))]
     pub(crate) prefix: Option<OsString>,
 }
 

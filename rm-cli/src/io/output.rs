@@ -163,6 +163,17 @@ pub(crate) fn print_error(text: &str) {
     drop(anstream::stderr().write_all(line.as_bytes()));
 }
 
+/// Formats an invalid argument for an error message. The argument can have any length.
+pub(crate) fn excerpt(argument: &str) -> String {
+    /// Maximum number of characters to show.
+    const SHOWN_CHARS_MAX: usize = 300;
+
+    match argument.char_indices().nth(SHOWN_CHARS_MAX) {
+        Some((end, _)) => escape_text(&argument[..end]) + "...",
+        None => escape_text(argument),
+    }
+}
+
 /// Formats a lock mode as a phrase that can follow "holds it" or "waits", such as "to read", or "in
 /// PW" for a six-mode lock.
 pub(crate) fn describe_mode(mode: &str) -> String {

@@ -147,6 +147,20 @@ fn errors_are_json_with_json_flag() {
 }
 
 #[test]
+fn error_does_not_repeat_a_huge_name() {
+    let (daemon, name) = (Daemon::start(), "x".repeat(100_000));
+    for args in [
+        &["lock", &name, "--", "true"][..],
+        &["show", &name],
+        &["ls", &name],
+    ] {
+        let refused = daemon.run(args);
+        assert_eq!(code(&refused), Some(64), "{}", args[0]);
+        assert!(refused.stderr.len() < 1_000, "{}", args[0]);
+    }
+}
+
+#[test]
 fn invalid_name_is_a_usage_error_with_reason() {
     let daemon = Daemon::start();
     let (fits, too_long) = ("n".repeat(255), "n".repeat(256));

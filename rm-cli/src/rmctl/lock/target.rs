@@ -15,7 +15,7 @@ use rm_core::id::ResourceKey;
 use super::acquire;
 use crate::args::{LockArgs, name_of};
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::readable;
+use crate::io::output::{excerpt, readable};
 
 /// The shell to use if `SHELL` is unset or empty.
 const SHELL: &str = "/bin/sh";
@@ -104,7 +104,7 @@ impl LockTarget {
     pub(crate) fn keys(&self) -> Result<Vec<ResourceKey>, Failure> {
         let key = |name: &OsString| {
             name_of(name.clone()).map_err(|error| {
-                let name = readable(name.as_bytes());
+                let name = excerpt(&readable(name.as_bytes()));
                 Failure::new(
                     Exit::USAGE,
                     format_args!("invalid lock name '{name}': {error}"),

@@ -17,7 +17,7 @@ use rm_node::objects::Object;
 
 use crate::io::escape::unescape;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{escape_text, readable};
+use crate::io::output::{escape_text, excerpt, readable};
 
 /// The syntax of keys and values in arguments.
 #[derive(Clone, Copy, Debug)]
@@ -185,13 +185,7 @@ pub(super) fn display(object: &Object) -> String {
 }
 
 fn invalid(argument: &OsStr, why: impl Display) -> Failure {
-    /// Maximum number of characters to echo. An argument may contain a large value.
-    const SHOWN_CHARS_MAX: usize = 300;
-    let shown: String = argument
-        .to_string_lossy()
-        .chars()
-        .take(SHOWN_CHARS_MAX)
-        .collect();
-    let error = format!("invalid argument '{}': {why}", escape_text(&shown));
+    let shown = excerpt(&argument.to_string_lossy());
+    let error = format!("invalid argument '{shown}': {why}");
     Failure::new(Exit::USAGE, error).hint("see --help")
 }
