@@ -14,7 +14,7 @@ use crate::report::why::graph::{Graph, GraphWait};
 use crate::report::why::layout::Section;
 use crate::report::why::subject::Subject;
 use crate::report::why::survey::Survey;
-use crate::report::why::{WhyLine, layout, notice_other_limits, notice_other_types};
+use crate::report::why::{WhyLine, layout, notice_other_types};
 
 pub(crate) async fn run(
     endpoints: &[String],
@@ -33,7 +33,6 @@ async fn explain(servers: &mut Servers, args: &WhyArgs, output: Output) -> Resul
         notice_similar(servers, &args.name, output).await;
     }
     notice_other_types(&args.name, &survey, None, output);
-    notice_other_limits(&args.name, &survey, output);
     survey.notice(output);
 
     // The request that `--for` selects waits for only one of the resources.

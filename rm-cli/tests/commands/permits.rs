@@ -23,7 +23,12 @@ fn refusal_names_both_limits() {
     let _job = daemon.hold(&["--permits=2", "x"], "read line");
     for wait in ["-n", "-w1"] {
         let refused = daemon.run(&["lock", wait, "--permits=3", "x", "--", "true"]);
-        assert!(stderr(&refused).contains("limit 2, not 3"), "{refused:?}");
+        let text = stderr(&refused);
+        assert!(
+            text.contains(": this name is in use with the limit 2, not 3"),
+            "{text}"
+        );
+        assert!(!text.contains("held by"), "{text}");
     }
 }
 
@@ -34,10 +39,14 @@ async fn why_names_the_limit_that_is_in_use() {
     let three = connect(&daemon.address, "rust").await.semaphore("x", 3);
     tokio::spawn(three.acquire_owned(1).into_future());
 
-    let why = |name| stderr(&daemon.run(&["why", name]));
+    let why = |name| stdout(&daemon.run(&["why", name]));
     let text = "in use with the limit 2; requests with the limit 3 wait";
     until("the request waits", || why("x").contains(text)).await;
-    assert!(why("x#3").contains("run 'rmctl why x'"));
+
+    let report = why("x#3");
+    assert!(report.contains(text), "{report}");
+    assert!(report.contains("rmctl why 'x#2'"), "{report}");
+    assert!(!report.contains("no known holders"), "{report}");
 }
 
 #[test]

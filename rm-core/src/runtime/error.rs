@@ -326,7 +326,12 @@ impl Holder {
 
 impl From<Blocker> for Holder {
     fn from(blocker: Blocker) -> Self {
-        let note = blocker.note.as_deref().cloned().unwrap_or_default();
+        let mut note = blocker.note.as_deref().cloned().unwrap_or_default();
+        if note.mode == Blocker::OTHER_LIMIT {
+            // The node is the server that denied the request, and not a holder.
+            note.node.clear();
+        }
+
         Self {
             trace: note.trace(),
             node: note.node,
@@ -344,6 +349,9 @@ impl From<Blocker> for Holder {
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verb = match self.kind {
+            BlockerKind::Holder if self.mode == Blocker::OTHER_LIMIT => {
+                return f.write_str(&escape_text(&self.label));
+            }
             BlockerKind::Holder if self.is_borrower => "held or cached",
             BlockerKind::Holder => "held",
             BlockerKind::Older => "asked for earlier",

@@ -103,7 +103,8 @@ fn lay_out(explanation: &Explanation, traced: Option<usize>, lengths: Lengths) -
         lines.push(format!("and {more}, which 'rmctl show' lists"));
     }
     if holders.is_empty() && !graph.waits.is_empty() {
-        lines.push(explanation.verdict.no_holders().into());
+        let other_limit = render::describe_other_limit(explanation);
+        lines.push(other_limit.unwrap_or_else(|| explanation.verdict.no_holders().into()));
     }
 
     // Several paths can differ only in their final holders, which are not shown.
@@ -122,7 +123,7 @@ fn lay_out(explanation: &Explanation, traced: Option<usize>, lengths: Lengths) -
     lines.extend(doubts.map(|doubt| describe_doubt(doubt)));
 
     lines.extend(queue_lines(graph, lengths.waits));
-    if let Some(traced) = traced {
+    if let (Some(traced), None) = (traced, &explanation.other_limit) {
         lines.extend([String::new(), render::describe_chain(graph, traced)]);
     }
 
@@ -138,6 +139,7 @@ fn lay_out(explanation: &Explanation, traced: Option<usize>, lengths: Lengths) -
 fn summarize(explanation: &Explanation) -> Vec<String> {
     let holders = explanation.graph.holders_by_relevance();
     let holder = holders.first().copied().map(render::summarize_holder);
+    let holder = holder.or_else(|| render::describe_other_limit(explanation));
     [headline(explanation)].into_iter().chain(holder).collect()
 }
 

@@ -1,8 +1,6 @@
 //! The wait-for graph of a lock, formatted as text or as a JSON [`WhyLine`].
 
 use rm_core::id::{ResourceKey, TypeId};
-use rm_core::resource::ResourceType as _;
-use rm_types::SemaphoreType;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -183,29 +181,6 @@ pub(crate) fn notice_other_types(
             readable(name.as_bytes()),
             types.join(" and as ")
         );
-        output.notice("rmctl", &text);
-    }
-}
-
-/// Explains each semaphore of `survey` that has waiters but no holder, by its name's other limits.
-pub(crate) fn notice_other_limits(name: &ResourceKey, survey: &Survey, output: Output) {
-    let graphs = survey.resources.iter().map(|resource| &resource.graph);
-    let graphs = graphs.filter(|graph| graph.type_id == SemaphoreType::ID);
-    let semaphores = graphs.filter_map(|graph| Some((graph, SemaphoreType::split(&graph.key)?)));
-    let (held, unheld): (Vec<_>, Vec<_>) = semaphores.partition(|(graph, _)| graph.is_held());
-
-    for (graph, (base, limit)) in unheld.iter().filter(|(it, _)| !it.waits.is_empty()) {
-        let shown = readable(base);
-        let text = match held.iter().find(|(_, (other, _))| other == base) {
-            Some((_, (_, other))) => format!(
-                "'{shown}' is in use with the limit {other}; requests with the limit {limit} wait \
-                 until it is idle"
-            ),
-            None if graph.key == *name => {
-                format!("'{shown}' may be in use with another limit; run 'rmctl why {shown}'")
-            }
-            None => continue,
-        };
         output.notice("rmctl", &text);
     }
 }

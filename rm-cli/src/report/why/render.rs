@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use rm_core::resource::ResourceType as _;
 use rm_node::internal::BEFORE_RESTART;
 use rm_rwlock::RwLockType;
+use rm_types::SemaphoreType;
 
 use super::explanation::Explanation;
 use super::graph::{Graph, GraphHolder, GraphWait, Possession, QueueLength};
@@ -260,6 +261,17 @@ pub(crate) fn describe_contention(resource: &Surveyed) -> String {
     text
 }
 
+/// Describes the other limit that a semaphore's requests wait for, if there is one.
+pub(crate) fn describe_other_limit(explanation: &Explanation) -> Option<String> {
+    let (name, other) = SemaphoreType::split(explanation.other_limit.as_ref()?)?;
+    let (_, own) = SemaphoreType::split(&explanation.graph.key)?;
+    Some(format!(
+        "'{}' is in use with the limit {other}; requests with the limit {own} wait until it is \
+         idle",
+        readable(name)
+    ))
+}
+
 /// Returns suggestions for unblocking the waiting requests, which name at most `named` holders.
 pub(super) fn advice(explanation: &Explanation, named: usize) -> Vec<String> {
     let Explanation { graph, paths, .. } = explanation;
@@ -293,8 +305,14 @@ pub(super) fn advice(explanation: &Explanation, named: usize) -> Vec<String> {
         ));
     }
 
-    // In a long queue, the servers do not report every edge.
-    if blocking.is_empty() && graph.has_unexplained_wait() {
+    if let Some(other) = &explanation.other_limit {
+        lines.push(format!(
+            "use one limit in every client, or wait for the holders of the other limit: \
+             rmctl why {}",
+            shell_word(other.as_bytes())
+        ));
+    } else if blocking.is_empty() && graph.has_unexplained_wait() {
+        // In a long queue, the servers do not report every edge.
         lines.push(
             "check again shortly; 'rmctl status' shows whether a server has just started and \
              is not granting locks yet"

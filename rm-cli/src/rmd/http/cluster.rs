@@ -274,6 +274,7 @@ pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> Handled 
             let mut waits = path.links.iter().map(|link| &link.wait);
             waits.all(|wait| visibility.shows(wait.type_id, &wait.key))
         });
+        (explanation.other_limit).take_if(|key| !visibility.shows(type_id, key));
         Ok(WhyAnswer::new(&explanation, &others, all.silent))
     });
     Ok(HttpReply::found(&told.await?))
@@ -304,10 +305,17 @@ fn split(mut survey: Survey, subject: &Subject) -> (Surveyed, Vec<Graph>) {
 
 impl WhyAnswer {
     fn new(explanation: &Explanation, others: &[Graph], silent: Vec<String>) -> Self {
-        let Explanation { graph, paths, .. } = explanation;
+        let Explanation {
+            graph,
+            paths,
+            other_limit,
+            ..
+        } = explanation;
         let youngest = graph.waits.len().checked_sub(1);
 
         let mut next = Vec::from_iter(others.iter().map(|it| Next::new(it.type_id, &it.key)));
+        next.extend(other_limit.iter().map(|key| Next::new(graph.type_id, key)));
+        next.dedup();
         for link in paths.iter().flat_map(|path| &path.links) {
             let name = Next::new(link.wait.type_id, &link.wait.key);
             let is_itself = (link.wait.type_id, &link.wait.key) == (graph.type_id, &graph.key);
@@ -316,10 +324,11 @@ impl WhyAnswer {
             }
         }
 
+        let chain = youngest.map(|youngest| render::describe_chain(graph, youngest));
         Self {
             why: WhyLine::new(explanation, youngest),
             type_id: graph.type_id.0,
-            chain_text: youngest.map(|youngest| render::describe_chain(graph, youngest)),
+            chain_text: render::describe_other_limit(explanation).or(chain),
             path_texts: paths.iter().map(render::describe_path).collect(),
             next,
             silent,
