@@ -26,8 +26,7 @@ pub(crate) struct Conflict {
 impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, own) = split_limit(&self.key).unwrap_or((&[], self.other));
-        let name = String::from_utf8_lossy(name);
-        let (name, other) = (name.escape_debug(), self.other);
+        let (name, other) = (rm_process::escape_name(name), self.other);
 
         write!(f, "the semaphore '{name}' is in use with the limit {other}")?;
         if self.is_overlap {

@@ -10,6 +10,7 @@ use rm_node::Client;
 use tokio::time::error::Elapsed;
 
 use super::selection::Selection;
+use crate::io::exit::Exit;
 use crate::io::output::{Output, readable};
 use crate::remote::keys::ResourceId;
 use crate::remote::servers::{Caveat, Servers};
@@ -79,6 +80,8 @@ async fn diagnose(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
     let opened = Servers::open(awaited.endpoints, Output::new(false).quiet()).await;
     let mut servers = match opened {
         Ok(servers) => servers,
+        // A caller may have the right to lock, but not to inspect.
+        Err(failure) if failure.exit == Exit::DENIED => return None,
         Err(failure) => return Some(Cause::Closed(failure.error)),
     };
     let mut found = None;

@@ -111,6 +111,17 @@ fn operator_command_cannot_forge_an_audit_log_line() {
 }
 
 #[test]
+fn refused_diagnosis_is_not_reported_as_an_outage() {
+    let (_dir, path) = file("[[allow]]\nwho = ['*']\nwhat = ['write']");
+    let daemon = Daemon::start_with(&["--rules", &path]);
+    let _holder = daemon.hold(&["a"], "read line");
+
+    let output = daemon.run(&["lock", "-w3", "-E9", "a", "--", "true"]);
+    assert_eq!(code(&output), Some(9), "{}", stderr(&output));
+    assert!(!stderr(&output).contains("inspect"), "{}", stderr(&output));
+}
+
+#[test]
 fn label_cannot_add_a_line_to_an_error() {
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["--label", "deploy\nERROR", "a"], "read line");
