@@ -32,6 +32,7 @@ impl Link {
             type_id: next.type_id,
             key: ResourceKey::new(&digest.to_le_bytes()).expect("a name may have 16 bytes"),
             note: None,
+            may_be_hidden: false,
         }
     }
 
@@ -72,10 +73,15 @@ pub(super) fn extended(path: &[Link], next: Link) -> Option<Vec<Link>> {
     })
 }
 
-/// Hashes a sequence of edges. The result may depend on the platform, because equal paths are
-/// summarized by the same nodes.
+/// Hashes a sequence of edges, without the fields that can be hidden. The result may depend on the
+/// platform, because equal paths are summarized by the same nodes.
 pub(super) fn digest(links: &[Link]) -> u128 {
     let mut hasher = Xxh3Default::new();
-    links.hash(&mut hasher);
+    for link in links {
+        link.identity().hash(&mut hasher);
+        if link.is_summary() {
+            link.key.as_bytes().hash(&mut hasher);
+        }
+    }
     hasher.digest128()
 }

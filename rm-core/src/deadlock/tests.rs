@@ -27,6 +27,7 @@ fn probe(number: u64) -> Probe {
         type_id: TypeId(1),
         key: ResourceKey::new(b"x").expect("valid name"),
         note: None,
+        may_be_hidden: true,
     };
     Probe {
         number,
@@ -174,4 +175,46 @@ fn repeated_search_follows_only_the_edges_of_the_first() {
     assert!(!schedule.admits(&detour, order(7)));
     assert!(schedule.admits(&probe(1 | REPEAT), order(7)));
     assert!(!schedule.admits(&probe(1 | REPEAT), order(7)), "once");
+}
+
+#[test]
+fn hiding_changes_only_marked_edges_and_keeps_the_digest() {
+    let mut probe = probe(1);
+    let marked = Link {
+        note: Some(crate::id::Note::new("write", "secret", "node")),
+        ..probe.path[0].clone()
+    };
+    let unmarked = Link {
+        may_be_hidden: false,
+        ..marked.clone()
+    };
+    probe.path = vec![marked.clone(), unmarked.clone(), marked.clone()];
+    let digest = path::digest(&probe.path);
+
+    probe.hide(|_, _| true);
+    let label = |link: &Link| link.note.as_ref().map(|note| note.label.clone());
+    assert_eq!(probe.path[0].key.as_bytes(), super::HIDDEN_NAME);
+    assert_eq!(probe.path[1], unmarked);
+    assert_eq!(
+        probe.at().key,
+        marked.key,
+        "the probe is routed by this name"
+    );
+    assert_eq!(label(probe.at()).as_deref(), Some(""));
+    assert_eq!(path::digest(&probe.path), digest);
+}
+
+#[test]
+fn summary_is_never_hidden_and_does_not_depend_on_hidden_names() {
+    let link = probe(1).path.remove(0);
+    let mut hidden = Probe {
+        path: vec![link.clone(); PATH_MAX],
+        ..probe(1)
+    };
+    let visible = path::extended(&hidden.path, link.clone()).expect("a path");
+    hidden.hide(|_, _| true);
+    hidden.path = path::extended(&hidden.path, link).expect("a path");
+    hidden.hide(|_, _| true);
+    assert!(path::is_summarized(&visible));
+    assert_eq!(path::digest(&hidden.path), path::digest(&visible));
 }

@@ -3,7 +3,7 @@
 
 use rm_core::credit::Units;
 use rm_core::resource::ResourceType;
-use rm_core::testing::deadlocks::{Explored, Lock, Scenario, Task, explore};
+use rm_core::testing::deadlocks::{Explored, Lock, Names, Scenario, Task, Version, explore};
 use rm_dlm::{DlmType, Mode};
 use rm_rwlock::{RwCredit, RwLockType};
 use rm_types::{ByteRangeType, SemaphoreType};
@@ -15,14 +15,16 @@ fn locks<L, M>(locks: impl IntoIterator<Item = Lock<L, M>>) -> Task<L, M> {
     Task {
         is_transaction: true,
         locks: locks.into_iter().collect(),
+        names: Names::Visible,
+        version: Version::Current,
     }
 }
 
 /// Returns a task that does not use a transaction.
-fn bystander<L, M>(locks: impl IntoIterator<Item = Lock<L, M>>) -> Task<L, M> {
+fn bystander<L, M>(script: impl IntoIterator<Item = Lock<L, M>>) -> Task<L, M> {
     Task {
         is_transaction: false,
-        locks: locks.into_iter().collect(),
+        ..locks(script)
     }
 }
 
@@ -122,4 +124,57 @@ fn no_request_is_denied_if_a_third_holder_can_supply_the_units() {
         },
     );
     assert_eq!(explored.denials, 0);
+}
+
+/// Explores `tasks` with all names hidden. The nodes in `old_nodes` use the protocol of 0.1.6.
+fn check_with_hidden_names(mut tasks: Vec<Task<RwCredit, RwCredit>>, old_nodes: &[usize]) {
+    for task in &mut tasks {
+        task.names = Names::Hidden;
+    }
+    for &node in old_nodes {
+        tasks[node].version = Version::Unmarked;
+    }
+
+    let lock = RwLockType::with_shares(2);
+    let scenario = Scenario {
+        types: (lock.clone(), lock),
+        tasks,
+        withdrawals: 0,
+        looks: 1,
+        states_max: STATES_MAX,
+    };
+    let explored = check(&format!("old nodes {old_nodes:?}"), &scenario);
+    assert!(explored.deadlocks > 0 && explored.denials > 0);
+}
+
+#[test]
+fn cycle_of_two_is_found_with_hidden_names_and_old_nodes() {
+    let write = RwLockType::with_shares(2).write();
+    for old_nodes in [&[][..], &[0], &[1], &[0, 1]] {
+        let tasks = vec![
+            locks([Lock::First(write), Lock::Second(write)]),
+            locks([Lock::Second(write), Lock::First(write)]),
+        ];
+        check_with_hidden_names(tasks, old_nodes);
+    }
+}
+
+/// Returns two transactions whose cycle passes through a waiting writer. The second is the victim.
+fn cycle_through_a_waiter() -> Vec<Task<RwCredit, RwCredit>> {
+    let write = RwLockType::with_shares(2).write();
+    vec![
+        locks([Lock::First(RwCredit::READ), Lock::Second(write)]),
+        locks([Lock::Second(RwCredit::READ), Lock::First(RwCredit::READ)]),
+        bystander([Lock::First(write)]),
+    ]
+}
+
+#[test]
+fn old_victim_finds_a_cycle_with_hidden_names() {
+    check_with_hidden_names(cycle_through_a_waiter(), &[1]);
+}
+
+#[test]
+fn cycle_with_hidden_names_is_found_through_an_old_node() {
+    check_with_hidden_names(cycle_through_a_waiter(), &[0]);
 }

@@ -1,8 +1,9 @@
 //! The state of the deadlock model and its transitions.
 
+use super::hiding::{self, ReturnedPaths};
 use super::node_view::Site;
 use super::part::{Part, RequestDecision};
-use super::{Lock, Scenario};
+use super::{Lock, Scenario, Version};
 use crate::deadlock::follow::{begin, follow};
 use crate::deadlock::schedule::{ProbeCounter, ProbeSchedule};
 use crate::deadlock::{Link, Probe};
@@ -52,6 +53,7 @@ pub(super) struct World<A: ResourceType, B: ResourceType> {
     probes: Vec<(usize, PeerId, Probe)>,
     pub(super) schedules: Vec<ProbeSchedule>,
     pub(super) counters: Vec<ProbeCounter>,
+    returned: Vec<ReturnedPaths>,
     moment: u64,
     withdrawals: u8,
 }
@@ -131,6 +133,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
             probes: Vec::new(),
             schedules: vec![ProbeSchedule::default(); nodes + 1],
             counters: vec![ProbeCounter::default(); nodes + 1],
+            returned: vec![ReturnedPaths::default(); nodes],
             moment: 100,
             withdrawals: scenario.withdrawals,
         }
@@ -221,6 +224,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
             // finished probes and can be reset.
             self.schedules.fill(ProbeSchedule::default());
             self.counters.fill(ProbeCounter::default());
+            self.returned.fill(ReturnedPaths::default());
         }
         for node in 0..self.task_states.len() {
             let probes =
@@ -296,6 +300,9 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
 
     fn handle_probe(&mut self, scenario: &Scenario<A, B>, index: usize) -> Result<(), String> {
         let (to, from, probe) = self.probes.remove(index);
+        if (scenario.tasks.get(to)).is_some_and(|task| task.version == Version::Unmarked) {
+            self.returned[to].check(to, &probe)?;
+        }
         self.follow(scenario, to, Some(from), probe)
     }
 
@@ -311,11 +318,15 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         let cycle = follow(&site, from, probe, &mut out);
         (self.schedules[node], self.counters[node]) = site.into_state();
         let root = self.task_states.len();
-        for (to, probe) in out {
+        for (to, mut probe) in out {
             let (to, from) = match to {
                 ROOT => (root, super::part::debtor(node)),
                 peer => (peer.0 as usize - 1, ROOT),
             };
+            match scenario.tasks.get(to) {
+                Some(receiver) => hiding::on_way_down(receiver, &mut probe)?,
+                None => hiding::on_way_up(&scenario.tasks[node], &mut probe),
+            }
             self.probes.push((to, from, probe));
         }
         cycle.map_or(Ok(()), |path| self.deny(scenario, node, &path))
@@ -327,6 +338,12 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         node: usize,
         path: &[Link],
     ) -> Result<(), String> {
+        // The victim's request is found by its name.
+        let awaited = self.task_states[node].waits_for();
+        if awaited.is_none_or(|(is_first, _)| path[0].key != key(is_first)) {
+            return Err(format!("task {node} is denied at a wrong name: {path:?}"));
+        }
+
         // A search that the task took over may have started in this very step.
         if !self.task_states[node].was_stuck && !self.is_stuck(scenario, node) {
             let names: Vec<_> = path.iter().map(|link| link.request.party.node.0).collect();
