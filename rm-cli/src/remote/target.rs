@@ -48,9 +48,12 @@ impl QueryTarget {
                 operator.ask_about_locks(query).await
             }
             #[cfg(feature = "http")]
-            Self::Own(node) => Ok(node.inspect(query).await),
+            Self::Own(node) => Ok(redact_for_http(node, node.inspect(query).await)),
             #[cfg(feature = "http")]
-            Self::Member(node, member) => node.ask_member(*member, query).await,
+            Self::Member(node, member) => {
+                let answer = node.ask_member(*member, query).await?;
+                Ok(redact_for_http(node, answer))
+            }
         }
     }
 
@@ -70,6 +73,14 @@ impl QueryTarget {
             Self::Own(_) | Self::Member(..) => {}
         }
     }
+}
+
+/// Removes the labels from `answer` that the rules of `node` hide from HTTP callers.
+#[cfg(feature = "http")]
+pub(crate) fn redact_for_http(node: &Node, mut answer: Answer) -> Answer {
+    let caller = rm_core::access::Identity::anonymous();
+    node.rules().redact_answer(&caller, &mut answer);
+    answer
 }
 
 impl Inspector for QueryTarget {

@@ -9,15 +9,13 @@
 //! ```
 //!
 //! Each error gives the file, the line and a remedy. An unknown word is an error, because it may be
-//! a misspelled rule. Entries that are valid but cannot match anything cause warnings: see
-//! [`lint`].
+//! a misspelled rule. So is a deny entry that can deny nothing on any server. Other doubtful
+//! entries cause warnings: see [`lint`].
 
 use std::fmt::Display;
 use std::path::Path;
 
-use rm_core::access::{
-    Action, BadRule, BadRules, OBJECT_TYPE, Rule, Rules, describe_evident_meanings,
-};
+use rm_core::access::{Action, BadRule, BadRules, OBJECT_TYPE, Rule, Rules};
 use rm_core::id::TypeId;
 use rm_core::resource::ResourceType as _;
 use rm_types::{IdRangeType, PathType, SemaphoreType, SequenceType};
@@ -25,6 +23,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 pub(crate) use self::lint::RuleContext;
+use self::lint::{Extent, Problem};
 use crate::io::exit::{Exit, Failure};
 use crate::io::text_file::{self, line_of};
 use rm_node::internal::OBJECT_TYPE_NAME;
@@ -47,12 +46,20 @@ struct Document {
 }
 
 impl Document {
+    /// Returns the offset and the description of the first deny entry that can deny nothing.
+    fn useless_deny_entry(&self, context: &RuleContext) -> Option<(usize, String)> {
+        let rules = self.deny.iter();
+        let found = rules.flat_map(|rule| rule.get_ref().problems(false, context));
+        let useless = found.filter(|(_, problem)| problem.extent == Extent::Useless);
+        useless.min().map(|(at, problem)| (at, problem.why))
+    }
+
     /// Returns the warnings for all rules in file order, up to [`WARNINGS_MAX`].
     fn warnings(&self, path: &Path, text: &str, context: &RuleContext) -> Vec<String> {
         let allow = self.allow.iter().map(|rule| (rule, true));
         let rules = allow.chain(self.deny.iter().map(|rule| (rule, false)));
-        let found = rules.flat_map(|(rule, is_allow)| rule.get_ref().warnings(is_allow, context));
-        let mut found: Vec<_> = found.collect();
+        let found = rules.flat_map(|(rule, is_allow)| rule.get_ref().problems(is_allow, context));
+        let mut found: Vec<_> = found.map(|(at, problem)| (at, problem.why)).collect();
         found.sort_unstable();
         let path = path.display();
         let omitted = found.len().saturating_sub(WARNINGS_MAX);
@@ -74,63 +81,68 @@ struct Section {
 }
 
 impl Section {
-    /// Returns a warning for each entry that cannot match anything, with the entry's offset in the
-    /// file.
-    fn warnings(&self, is_allow: bool, context: &RuleContext) -> Vec<(usize, String)> {
+    /// Returns the problems of the rule's entries, each with the entry's offset in the file.
+    fn problems(&self, is_allow: bool, context: &RuleContext) -> Vec<(usize, Problem)> {
         let list = if is_allow { "[[allow]]" } else { "[[deny]]" };
-        let has_only = |names: &[&str]| {
-            let types = self.types.as_ref();
-            types.is_some_and(|types| types.iter().all(|it| names.contains(&&**it)))
-        };
         let mut found = Vec::new();
-        let mut add = |at: usize, entry: &str, key: &str, why: &str| {
-            let text = format!(
-                "{entry:?} in `{key}` of this {list} rule does not match as intended: {why}"
+        let mut add = |at: usize, entry: &str, key: &str, mut problem: Problem| {
+            problem.why = format!(
+                "{entry:?} in `{key}` of this {list} rule does not match as intended: {}",
+                problem.why
             );
-            found.push((at, text));
+            found.push((at, problem));
         };
+
         for who in &self.who {
-            if let Some(why) = lint::identity(who.get_ref(), context) {
-                add(who.span().start, who.get_ref(), "who", &why);
+            if let Some(problem) = lint::identity(who.get_ref(), context) {
+                add(who.span().start, who.get_ref(), "who", problem);
             }
         }
+
+        let special = [
+            (OBJECT_TYPE_NAME, OBJECT_TYPE),
+            (PathType::NAME, PathType::ID),
+        ];
+        let only = special.into_iter().find(|(name, _)| self.has_only(&[name]));
+        let only = only.map(|(_, type_id)| type_id);
         for name in self.names.iter().flatten() {
-            let only_objects = has_only(&[OBJECT_TYPE_NAME]);
-            if let Some(mut why) = lint::name(name.get_ref(), only_objects, context) {
-                let types = only_objects.then_some(OBJECT_TYPE);
-                let meanings = describe_evident_meanings(name.get_ref(), types.as_slice());
-                if let Some(meanings) = meanings.filter(|_| !is_allow) {
-                    why = format!("{why}; the rule also denies {meanings}");
-                }
-                add(name.span().start, name.get_ref(), "names", &why);
-            } else if has_only(&[PathType::NAME])
-                && let Some(why) = lint::path(name.get_ref())
-            {
-                add(name.span().start, name.get_ref(), "names", &why);
+            if let Some(problem) = lint::name(name.get_ref(), only, is_allow, context) {
+                add(name.span().start, name.get_ref(), "names", problem);
             }
         }
-        let can_write = self
-            .what
-            .iter()
-            .any(|it| *it.get_ref() == ActionName::Write);
+
         for what in &self.what {
-            let why = match what.get_ref() {
-                ActionName::Member if self.names.is_some() || self.types.is_some() => {
-                    "membership concerns the whole server: use a rule without `names` and `types`"
-                }
-                ActionName::Read if is_allow && !can_write && has_only(&WRITE_ONLY_TYPES) => {
-                    "every use of these types needs \"write\""
-                }
-                _ => continue,
-            };
-            add(
-                what.span().start,
-                Action::from(*what.get_ref()).name(),
-                "what",
-                why,
-            );
+            if let Some(problem) = self.action_problem(*what.get_ref(), is_allow) {
+                let name = Action::from(*what.get_ref()).name();
+                add(what.span().start, name, "what", problem);
+            }
         }
         found
+    }
+
+    /// Checks an entry in the rule's `what` list.
+    fn action_problem(&self, action: ActionName, is_allow: bool) -> Option<Problem> {
+        let mut actions = self.what.iter().map(|what| *what.get_ref());
+        match action {
+            // A rule that lists all permissions for some names still has its intended effect.
+            ActionName::Member if self.names.is_some() || self.types.is_some() => {
+                Some(Problem::new(
+                    "membership concerns the whole server: use a rule without `names` and `types`",
+                    actions.all(|other| other == ActionName::Member),
+                ))
+            }
+            ActionName::Read if is_allow && self.has_only(&WRITE_ONLY_TYPES) => {
+                let can_write = actions.any(|other| other == ActionName::Write);
+                (!can_write).then(|| Problem::new("every use of these types needs \"write\"", true))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns `true` if the rule lists types, and all of them are among `names`.
+    fn has_only(&self, names: &[&str]) -> bool {
+        let types = self.types.as_ref();
+        types.is_some_and(|types| types.iter().all(|name| names.contains(&&**name)))
     }
 }
 
@@ -203,6 +215,9 @@ pub(crate) fn parse(
              optionally names and types",
         )
     })?;
+    if let Some((at, why)) = document.useless_deny_entry(context) {
+        return Err(print_error(at, &why).hint("correct or remove the entry, which denies nothing"));
+    }
     let warnings = document.warnings(path, text, context);
     let allow_at: Vec<_> = document
         .allow

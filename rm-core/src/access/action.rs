@@ -15,6 +15,26 @@ pub enum Access {
     Exclusive,
 }
 
+/// The rights that an amount of credit needs. The two are independent: an identity may be allowed
+/// to read a whole path, and to write only some of the paths below it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "constructed by resource types")]
+pub struct NeededRights {
+    /// The access to the resource itself, which for a path includes all paths below it.
+    pub whole: Option<Access>,
+    /// The access to at least one path below the resource, which an intention lock needs.
+    pub intention: Option<Access>,
+}
+
+impl From<Access> for NeededRights {
+    fn from(access: Access) -> Self {
+        Self {
+            whole: Some(access),
+            intention: None,
+        }
+    }
+}
+
 /// An operation that can be allowed or denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]

@@ -4,7 +4,7 @@ use core::fmt;
 
 use thiserror::Error;
 
-use super::action::{Access, Action};
+use super::action::{Access, Action, NeededRights};
 use super::identity::Identity;
 use crate::id::{Incarnation, Note};
 use crate::message::{Blocker, BlockerKind};
@@ -25,6 +25,17 @@ pub enum Allowance {
 }
 
 impl Allowance {
+    /// Derives the allowance from the decisions about writing and reading.
+    pub(super) fn of(check: impl Fn(Action) -> Result<(), Forbidden>) -> Self {
+        let Err(no_write) = check(Action::Write) else {
+            return Self::Everything;
+        };
+        match check(Action::Read) {
+            Ok(()) => Self::Shares(no_write),
+            Err(no_read) => Self::Nothing(no_read),
+        }
+    }
+
     /// Checks whether this allowance permits `access`.
     ///
     /// # Errors
@@ -45,6 +56,27 @@ impl Allowance {
             Self::Shares(_) => Some(Access::Share),
             Self::Nothing(_) => None,
         }
+    }
+}
+
+impl NeededRights {
+    /// Checks these rights against the allowances for the resource and for intention locks on it.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why a right is missing.
+    pub fn check(
+        self,
+        whole: impl FnOnce() -> Allowance,
+        intention: impl FnOnce() -> Allowance,
+    ) -> Result<(), Forbidden> {
+        if let Some(access) = self.whole {
+            whole().check(access).map_err(Forbidden::clone)?;
+        }
+        if let Some(access) = self.intention {
+            intention().check(access).map_err(Forbidden::clone)?;
+        }
+        Ok(())
     }
 }
 

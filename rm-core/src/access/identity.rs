@@ -23,7 +23,7 @@ const ANONYMOUS: &str = "anonymous";
 const OWN: &str = "own process";
 
 /// Prefix of Unix socket identities.
-const UNIX: &str = "unix:";
+pub(super) const UNIX: &str = "unix:";
 
 /// A peer's identity: 1 to [`IDENTITY_BYTES_MAX`] bytes of printable text. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -106,6 +106,27 @@ impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Identity({})", self.0)
     }
+}
+
+/// Returns `true` if `pattern`, which may start or end with `*`, matches the identity of some user
+/// ID.
+#[must_use]
+pub fn can_match_unix_user(pattern: &str) -> bool {
+    let matches = |identity: &str| match (pattern.strip_suffix('*'), pattern.strip_prefix('*')) {
+        (Some(start), _) => identity.starts_with(start),
+        (None, Some(end)) => identity.ends_with(end),
+        (None, None) => identity == pattern,
+    };
+
+    // Three candidates are enough: 0, the pattern's trailing digits, and those digits preceded
+    // by 1. If any user ID matches, one of these does.
+    let text = pattern.trim_end_matches('*');
+    let digits = &text[text.trim_end_matches(|c: char| c.is_ascii_digit()).len()..];
+    let candidates = ["0".into(), digits.into(), format!("1{digits}")];
+    let mut uids = candidates
+        .iter()
+        .filter_map(|uid: &String| uid.parse().ok());
+    uids.any(|uid| matches(Identity::unix(uid).as_str()))
 }
 
 /// Returns `true` for control characters, bidirectional text controls, and whitespace other than a

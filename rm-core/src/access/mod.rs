@@ -28,10 +28,15 @@ mod identity;
 mod names;
 mod rules;
 
+#[doc(hidden)]
+pub use action::NeededRights;
 pub use action::{Access, Action, Target};
 pub(crate) use decision::RuleMatch;
 pub use decision::{Allowance, Forbidden};
-pub use identity::{BadIdentity, IDENTITY_BYTES_MAX, Identity};
 #[doc(hidden)]
-pub use names::{OBJECT_TYPE, describe_evident_meanings};
+pub use identity::can_match_unix_user;
+pub use identity::{BadIdentity, IDENTITY_BYTES_MAX, Identity};
+pub(crate) use names::PATH_ROOT;
+#[doc(hidden)]
+pub use names::{OBJECT_TYPE, PATH_TYPE, describe_evident_meanings};
 pub use rules::{BadRule, BadRules, ENTRIES_MAX, RULES_MAX, Rule, Rules};

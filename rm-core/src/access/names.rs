@@ -12,6 +12,7 @@
 //! | an entry with padding or zero-width characters | the entry without them |
 //! | `a, b`, `a/,b/`, `a/\|b/` | each item |
 //! | `*:live/`, or `live/` in a rule for objects only | the key prefix `live/` on every object server |
+//! | `/live/`, `live//a` | for path locks, the prefix without leading or repeated slashes |
 
 use core::fmt;
 
@@ -22,6 +23,12 @@ use crate::id::TypeId;
 /// The type ID under which rules refer to objects, whose names have the form `NODE:KEY`.
 pub const OBJECT_TYPE: TypeId = TypeId(7);
 
+/// The type ID of path locks.
+pub const PATH_TYPE: TypeId = TypeId(9);
+
+/// The name of the path that covers all others.
+pub(crate) const PATH_ROOT: &[u8] = b"/";
+
 /// A set of names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum NamePattern {
@@ -31,6 +38,8 @@ pub(super) enum NamePattern {
     Whole(String),
     /// The objects whose keys start with this text, on any object server.
     KeyPrefix(String),
+    /// The path locks whose names start with this text.
+    PathPrefix(String),
 }
 
 impl NamePattern {
@@ -38,7 +47,9 @@ impl NamePattern {
     pub(super) fn matches(&self, type_id: TypeId, name: &[u8]) -> bool {
         match self {
             Self::Whole(whole) => name == whole.as_bytes(),
-            Self::Prefix(_) | Self::KeyPrefix(_) => self.covers(Some(type_id), name),
+            Self::Prefix(_) | Self::KeyPrefix(_) | Self::PathPrefix(_) => {
+                self.covers(Some(type_id), name)
+            }
         }
     }
 
@@ -53,6 +64,23 @@ impl NamePattern {
                 type_id == Some(OBJECT_TYPE)
                     && key.is_some_and(|key| key.starts_with(own.as_bytes()))
             }
+            Self::PathPrefix(own) => {
+                type_id == Some(PATH_TYPE) && prefix.starts_with(own.as_bytes())
+            }
+        }
+    }
+
+    /// Returns `true` if the pattern may match a name that starts with `prefix`. A type of `None`
+    /// stands for all types.
+    pub(super) fn overlaps(&self, type_id: Option<TypeId>, prefix: &[u8]) -> bool {
+        let overlaps = |own: &[u8]| own.starts_with(prefix) || prefix.starts_with(own);
+        match self {
+            Self::Prefix(own) => overlaps(own),
+            Self::Whole(name) => name.as_bytes().starts_with(prefix),
+            Self::KeyPrefix(_) => type_id.is_none_or(|id| id == OBJECT_TYPE),
+            Self::PathPrefix(own) => {
+                type_id.is_none_or(|id| id == PATH_TYPE) && overlaps(own.as_bytes())
+            }
         }
     }
 }
@@ -64,6 +92,7 @@ impl fmt::Display for NamePattern {
             Self::Prefix(prefix) => write!(f, "the prefix {:?}", String::from_utf8_lossy(prefix)),
             Self::Whole(name) => write!(f, "the name {name:?}"),
             Self::KeyPrefix(prefix) => write!(f, "the key prefix {prefix:?} on every server"),
+            Self::PathPrefix(prefix) => write!(f, "the path prefix {prefix:?}"),
         }
     }
 }
@@ -86,9 +115,13 @@ pub(super) fn evident_meanings(entry: &[u8], types: &[TypeId]) -> Vec<NamePatter
     };
     let visible = text.replace(|c: char| is_invisible(c) && !c.is_whitespace(), "");
     let only_objects = !types.is_empty() && types.iter().all(|id| *id == OBJECT_TYPE);
+    let has_paths = types.is_empty() || types.contains(&PATH_TYPE);
     let mut meanings = Vec::new();
     for item in items(&visible).into_iter().map(str::trim) {
         meanings.extend(meaning(item));
+        if has_paths {
+            meanings.extend(prefix(item).and_then(normalized_path_prefix));
+        }
         let lacks_server = only_objects && item.contains('/') && !item.contains(':');
         let key = item.strip_prefix("*:").or(lacks_server.then_some(item));
         meanings.extend(
@@ -98,6 +131,19 @@ pub(super) fn evident_meanings(entry: &[u8], types: &[TypeId]) -> Vec<NamePatter
     }
     meanings.retain(|meaning| !matches!(meaning, NamePattern::Prefix(prefix) if prefix == entry));
     meanings
+}
+
+/// Returns `prefix` as path locks spell it, if it has leading or repeated slashes.
+fn normalized_path_prefix(prefix: &str) -> Option<NamePattern> {
+    let segments = prefix.split('/').filter(|segment| !segment.is_empty());
+    let mut normalized = Vec::from_iter(segments).join("/");
+    if normalized.is_empty() {
+        return None;
+    }
+    if prefix.ends_with('/') {
+        normalized.push('/');
+    }
+    (normalized != prefix).then_some(NamePattern::PathPrefix(normalized))
 }
 
 /// Splits a list that was written as one string. A comma within a name, as in `ou=a,dc=b`, does not

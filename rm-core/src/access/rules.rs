@@ -12,7 +12,7 @@
 //! resources and to the node itself.
 //!
 //! Every check is answered by `Rules::decide`. A check for "any resource" puts the scope of each
-//! allow rule to that function.
+//! allow rule to that function. A path lock needs decisions about several names: see `paths`.
 //!
 //! Rules restrict only the requests made *to this node*. They do not restrict what a debtor does
 //! with its credit, and any debtor may lend the credit to other nodes. A relay therefore needs its
@@ -22,9 +22,11 @@ use thiserror::Error;
 
 use super::action::{Action, Target};
 use super::decision::{Allowance, Forbidden};
-use super::identity::{Identity, is_unprintable};
+use super::identity::{Identity, UNIX, can_match_unix_user, is_unprintable};
 use super::names::{NamePattern, evident_meanings};
 use crate::id::{NAME_BYTES_MAX, ResourceKey, TypeId};
+
+mod paths;
 
 /// Maximum number of rules per node. Each check scans all rules.
 pub const RULES_MAX: usize = 1_024;
@@ -65,6 +67,16 @@ impl Pattern {
             Self::StartsWith(start) => identity.starts_with(start.as_str()),
             Self::EndsWith(end) => identity.ends_with(end.as_str()),
         }
+    }
+
+    /// Returns the pattern as written, if it refers to local users but cannot match any.
+    fn as_impossible(&self) -> Option<String> {
+        let written = match self {
+            Self::Exact(text) => text.clone(),
+            Self::StartsWith(start) => format!("{start}*"),
+            Self::EndsWith(_) => return None,
+        };
+        (written.starts_with(UNIX) && !can_match_unix_user(&written)).then_some(written)
     }
 
     /// Returns `true` if this pattern matches every identity that `other` matches.
@@ -309,8 +321,9 @@ impl Rules {
     ///
     /// # Errors
     ///
-    /// Returns [`BadRules`] if there are too many rules, if there are only deny rules, or if an
-    /// allow rule is a duplicate or is entirely overridden by a deny rule.
+    /// Returns [`BadRules`] if there are too many rules, if there are only deny rules, if an
+    /// allow rule is a duplicate or is entirely overridden by a deny rule, or if a deny rule names
+    /// a local user in another form than `unix:uid=N`.
     pub fn new(allow: Vec<Rule>, mut deny: Vec<Rule>) -> Result<Self, BadRules> {
         let count = allow.len() + deny.len();
         if count > RULES_MAX {
@@ -335,7 +348,11 @@ impl Rules {
             }
         }
         // `denies_all_of` ignores these meanings, so they never make a rule set invalid.
-        for rule in &mut deny {
+        for (index, rule) in deny.iter_mut().enumerate() {
+            if let Some(text) = rule.who.iter().find_map(Pattern::as_impossible) {
+                let number = index + 1;
+                return Err(BadRules::NoSuchUser { number, text });
+            }
             let meanings = rule
                 .names
                 .iter()
@@ -355,7 +372,8 @@ impl Rules {
         !self.is_closed
     }
 
-    /// Checks whether `identity` may perform `action` on `target`.
+    /// Checks whether `identity` may perform `action` on `target`. Reading, writing or revoking a
+    /// path lock needs the permission for all paths below it too.
     ///
     /// # Errors
     ///
@@ -366,7 +384,12 @@ impl Rules {
         action: Action,
         target: Target<'_>,
     ) -> Result<(), Forbidden> {
-        self.decide(identity, action, RuleScope::One(target))
+        match target {
+            Target::Resource(type_id, key) if action != Action::Inspect => {
+                self.check_covered(identity, action, type_id, key)
+            }
+            _ => self.decide(identity, action, RuleScope::One(target)),
+        }
     }
 
     /// Checks whether `identity` may perform `action` on at least one target.
@@ -461,13 +484,7 @@ impl Rules {
     #[must_use]
     pub fn allowance(&self, identity: &Identity, type_id: TypeId, key: &ResourceKey) -> Allowance {
         let target = Target::Resource(type_id, key);
-        match self.check(identity, Action::Write, target) {
-            Ok(()) => Allowance::Everything,
-            Err(no_write) => match self.check(identity, Action::Read, target) {
-                Ok(()) => Allowance::Shares(no_write),
-                Err(no_read) => Allowance::Nothing(no_read),
-            },
-        }
+        Allowance::of(|action| self.check(identity, action, target))
     }
 
     /// Checks whether `identity` may connect, which requires at least one permission.
@@ -535,6 +552,14 @@ pub enum BadRules {
         number: usize,
         /// The 1-based number of the deny rule.
         deny: usize,
+    },
+    /// An entry in the `who` list of a deny rule cannot match any local user.
+    #[error("{text:?} in [[deny]] rule {number} cannot match any user: write unix:uid=N")]
+    NoSuchUser {
+        /// The 1-based number of the deny rule.
+        number: usize,
+        /// The entry.
+        text: String,
     },
 }
 

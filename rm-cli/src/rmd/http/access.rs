@@ -1,8 +1,8 @@
 //! Access control for the HTTP interface.
 //!
-//! Any client that can reach the address has read access. The address that shows lock names is on
-//! loopback unless `rmd` runs with `--insecure`. However, a browser on this machine can reach it
-//! too, and a browser runs untrusted pages. Three defenses keep those pages out:
+//! Any client that can reach the address has the read access of `anonymous`. The address that shows
+//! lock names is on loopback unless `rmd` runs with `--insecure`. However, a browser on this
+//! machine can reach it too, and a browser runs untrusted pages. Three defenses keep them out:
 //!
 //! - **Host check.** An attacker can serve a page under a name and then point that name at
 //!   127.0.0.1 (DNS rebinding). The page's requests carry that name in the `Host` header, so on

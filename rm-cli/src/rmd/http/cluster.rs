@@ -166,10 +166,14 @@ pub(super) async fn list(
 pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> Handled {
     let (prefix, limit, holders) = waits_query(query)?;
     let visibility = Visibility::of(&state.node);
+    visibility.check_listing()?;
+
+    // Hidden requests can fill the servers' answers, and their number must stay hidden too.
+    let shows_all = visibility.shows_all(&prefix);
     let told = ask(state, async move |mut all: ClusterSnapshot| {
         let doubts = all.servers.doubts(Scope::Any).await?;
         let wanted = match holders {
-            0 => Wanted::Longest { limit },
+            0 if shows_all => Wanted::Longest { limit },
             _ => Wanted::EachLock { prefix: &prefix },
         };
         let activity = Activity::of(&mut all.servers, &prefix, wanted).await?;
@@ -179,7 +183,9 @@ pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> Handle
         let mut omitted = 0_u64;
         let mut waits = Vec::new();
         for view in activity.views {
-            omitted = omitted.saturating_add(view.omitted);
+            if shows_all {
+                omitted = omitted.saturating_add(view.omitted);
+            }
             let server = view.node;
             waits.extend(view.waits.into_iter().map(|wait| (server.clone(), wait)));
         }

@@ -28,6 +28,7 @@ use crate::io::output::hex;
 use crate::remote::keys::path_spelling;
 use crate::remote::root_path;
 use crate::remote::servers::doubts;
+use crate::remote::target::redact_for_http;
 use crate::report::members::MembersLine;
 use crate::report::resource::SummaryLine;
 use crate::report::status::StatusLine;
@@ -89,7 +90,8 @@ pub(super) async fn run_blocking<T: Send + 'static>(
 pub(super) async fn ask(state: &Arc<HttpState>, query: Query) -> Option<Answer> {
     let runtime = tokio::runtime::Handle::current();
     run_blocking(state, &state.queries, move |state| {
-        root_path::rename_modes(runtime.block_on(state.node.inspect(query)))
+        let answer = runtime.block_on(state.node.inspect(query));
+        root_path::rename_modes(redact_for_http(&state.node, answer))
     })
     .await
 }
@@ -129,7 +131,7 @@ impl From<Failure> for HttpReply {
 
 impl From<Forbidden> for HttpReply {
     fn from(why: Forbidden) -> Self {
-        let hint = "HTTP requests are anonymous: use rmctl with an identity that may inspect";
+        let hint = "HTTP requests are anonymous: allow `anonymous` to inspect, or use rmctl";
         Self::refuse(StatusCode::FORBIDDEN, &format!("not allowed: {why}"), hint)
     }
 }
@@ -265,6 +267,7 @@ async fn visible_page(
     mut asked: ListQuery,
 ) -> Result<cluster::Listed, HttpReply> {
     let (visibility, limit) = (Visibility::of(&state.node), asked.limit as usize);
+    visibility.check_listing()?;
     loop {
         let mut page = match asked.of_all {
             true => cluster::list(state, asked.query(), asked.limit).await?,
@@ -382,6 +385,12 @@ pub(super) fn show_query(query: Option<&str>) -> Result<(TypeId, ResourceKey), B
         what: "must be 1 to 255 bytes long",
     })?;
     Ok((TypeId(type_id), key))
+}
+
+/// Returns the log filter, which can contain the name of a lock.
+pub(super) fn log_filter(state: &HttpState) -> Handled {
+    Visibility::of(&state.node).check(Target::Node)?;
+    Ok(HttpReply::text(StatusCode::OK, state.logs.filter() + "\n"))
 }
 
 /// Sets the log filter, until the next change or restart.

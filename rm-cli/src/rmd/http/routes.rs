@@ -191,7 +191,7 @@ async fn route(
         "/resource" => cluster::resource(state, head.uri.query()).await,
         "/waits" => cluster::waits(state, head.uri.query()).await,
         "/why" => cluster::why(state, head.uri.query()).await,
-        "/log" => Ok(HttpReply::text(StatusCode::OK, state.logs.filter() + "\n")),
+        "/log" => handlers::log_filter(state),
         _ => Err(HttpReply::refuse(
             StatusCode::NOT_FOUND,
             "unknown path",

@@ -1,7 +1,4 @@
-//! Applies deny rules to the responses.
-//!
-//! An HTTP caller is anonymous. It needs no allow rule, because `--http` is the operator's decision
-//! to show the server's state. A rule that denies `inspect` to anonymous callers still applies.
+//! Applies the access rules to the responses. An HTTP caller has the identity `anonymous`.
 
 use std::sync::Arc;
 
@@ -18,18 +15,24 @@ impl Visibility {
         Self(node.rules())
     }
 
-    /// Checks that no deny rule hides `target`.
+    /// Checks that the caller may inspect `target`.
     pub(super) fn check(&self, target: Target<'_>) -> Result<(), Forbidden> {
-        match self
-            .0
-            .check(&Identity::anonymous(), Action::Inspect, target)
-        {
-            Err(why) if why.deny.is_some() => Err(why),
-            _ => Ok(()),
-        }
+        (self.0).check(&Identity::anonymous(), Action::Inspect, target)
     }
 
-    /// Returns `true` if no deny rule hides the resource.
+    /// Checks that the caller may inspect at least one resource, as a listing requires.
+    pub(super) fn check_listing(&self) -> Result<(), Forbidden> {
+        (self.0).check_any_resource(&Identity::anonymous(), Action::Inspect)
+    }
+
+    /// Returns `true` if the caller may inspect every name that starts with `prefix`.
+    pub(super) fn shows_all(&self, prefix: &[u8]) -> bool {
+        let caller = Identity::anonymous();
+        let checked = self.0.check_prefix(&caller, Action::Inspect, None, prefix);
+        checked.is_ok()
+    }
+
+    /// Returns `true` if the caller may inspect the resource.
     pub(super) fn shows(&self, type_id: TypeId, key: &ResourceKey) -> bool {
         self.check(Target::Resource(type_id, key)).is_ok()
     }

@@ -1,14 +1,45 @@
 //! Detects rule entries that cannot match anything, or do not match what their author intended.
 //!
-//! Each function returns a message with the problem and its remedy. This module only reports.
-//! `rm_core::access` decides which names a deny rule covers in addition to the literal ones.
+//! This module only reports. `rm_core::access` decides which names a deny rule covers in addition
+//! to the literal ones.
 
 use std::net::IpAddr;
 
+use rm_core::access::{OBJECT_TYPE, PATH_TYPE, can_match_unix_user, describe_evident_meanings};
+use rm_core::id::TypeId;
+
 use crate::io::output::is_invisible;
 
-/// The prefix of all Unix socket identities.
-const UNIX_USER: &str = "unix:uid=";
+const ONLY_WILDCARD: &str = "the only wildcard is one * at the start or the end";
+
+/// A problem with one entry of a rule.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Problem {
+    /// The cause and its remedy.
+    pub(super) why: String,
+    pub(super) extent: Extent,
+}
+
+/// How much of its evident purpose an entry misses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Extent {
+    /// The entry can match on another server, or may be meant literally.
+    Doubtful,
+    /// The entry cannot match what it is meant for on any server.
+    Useless,
+}
+
+impl Problem {
+    pub(super) fn new(why: impl Into<String>, is_useless: bool) -> Self {
+        Self {
+            why: why.into(),
+            extent: match is_useless {
+                true => Extent::Useless,
+                false => Extent::Doubtful,
+            },
+        }
+    }
+}
 
 /// The properties of a server that determine which rule entries can match on it.
 #[derive(Debug)]
@@ -23,58 +54,97 @@ pub(crate) struct RuleContext {
 }
 
 /// Checks an entry in a rule's `who` list.
-pub(super) fn identity(entry: &str, context: &RuleContext) -> Option<String> {
-    if let Some(problem) = stray_characters(entry) {
-        return Some(problem);
+pub(super) fn identity(entry: &str, context: &RuleContext) -> Option<Problem> {
+    if let Some(why) = impossible_identity(entry) {
+        return Some(Problem::new(why, true));
     }
-    let lower = entry.to_ascii_lowercase();
+
     let is_unix = can_match_unix_user(entry);
-    let is_host = |text: &str| text.parse::<IpAddr>().is_ok();
-    let problem = if can_match(entry, "anonymous") {
+    let why = if let Some(why) = stray_characters(entry) {
+        why
+    } else if can_match(entry, "anonymous") || (is_unix && context.has_unix_socket) {
         return None;
-    } else if is_unix && entry.starts_with("unix:") {
-        if context.has_unix_socket {
-            return None;
-        }
+    } else if entry.starts_with("unix:") {
         "this server has no Unix socket, and callers over TCP have no user ID"
-    } else if ["unix:", "uid=", "uid:"]
-        .iter()
-        .any(|it| lower.starts_with(it))
-    {
-        "a local user is written as unix:uid=N with the number that 'id -u USER' prints; user \
-         names and groups are not supported"
-    } else if is_unix && context.has_unix_socket {
-        return None;
-    } else if lower == "anonymous" {
-        "identities are case-sensitive: write \"anonymous\""
-    } else if entry == "own process" {
-        "rules do not apply to the server's own process"
-    } else if ["cn=", "/cn=", "dns:", "uri:"]
-        .iter()
-        .any(|it| lower.starts_with(it))
-    {
-        "write the name in the certificate without a label such as CN= or DNS:"
-    } else if entry.split_once('/').is_some_and(|(host, _)| is_host(host)) {
-        "rules match identities, not network addresses"
-    } else if entry.contains(['?', '[', '{', '|'])
-        || entry.starts_with('^')
-        || has_foreign_pattern(entry)
-    {
-        "the only wildcard is one * at the start or the end"
+    } else if entry.contains(['?', '[']) || has_foreign_pattern(entry) {
+        ONLY_WILDCARD
     } else if !context.has_client_ca {
         "without tls-client-ca, every caller is \"anonymous\" or unix:uid=N; write \"*\" for all \
          callers"
     } else {
         return None;
     };
-    Some(problem.into())
+    Some(Problem::new(why, false))
 }
 
-/// Checks an entry in a rule's `names` list. `only_objects` is `true` if the rule applies only to
-/// the `object` type.
-pub(super) fn name(entry: &str, only_objects: bool, context: &RuleContext) -> Option<String> {
+/// Returns the reason why `entry` matches no identity on any server, if there is one.
+fn impossible_identity(entry: &str) -> Option<&'static str> {
+    let lower = entry.to_ascii_lowercase();
+    let starts_with = |prefixes: &[&str]| prefixes.iter().any(|start| lower.starts_with(start));
+    let is_host = |text: &str| text.parse::<IpAddr>().is_ok();
+
+    // A common name can be `Acme, Inc.`, and some scripts need zero-width joiners.
+    let is_identity =
+        |item: &str| item.trim() == "anonymous" || item.contains([':', '.', '/', '-']);
+    let is_list = entry.contains(',') && entry.split(',').all(is_identity);
+    let has_invisible = entry.contains(is_invisible) && entry.replace(is_invisible, "").is_ascii();
+
+    if is_list || has_invisible || entry.trim() != entry {
+        stray_characters(entry)
+    } else if starts_with(&["unix:", "uid=", "uid:"]) && !can_match_unix_user(entry) {
+        Some(
+            "a local user is written as unix:uid=N with the number that 'id -u USER' prints; user \
+             names and groups are not supported",
+        )
+    } else if lower == "anonymous" && entry != lower {
+        Some("identities are case-sensitive: write \"anonymous\"")
+    } else if entry == "own process" {
+        Some("rules do not apply to the server's own process")
+    } else if starts_with(&["cn=", "/cn=", "dns:", "uri:"]) {
+        Some("write the name in the certificate without a label such as CN= or DNS:")
+    } else if entry.split_once('/').is_some_and(|(host, _)| is_host(host)) {
+        Some("rules match identities, not network addresses")
+    } else if entry.contains(['{', '|']) || entry.starts_with('^') || is_surely_pattern(entry) {
+        Some(ONLY_WILDCARD)
+    } else {
+        None
+    }
+}
+
+/// Checks an entry in the `names` list of a deny or allow rule. `only` is the rule's type, if it
+/// applies only to objects or only to paths.
+pub(super) fn name(
+    entry: &str,
+    only: Option<TypeId>,
+    is_allow: bool,
+    context: &RuleContext,
+) -> Option<Problem> {
+    let is_path = only == Some(PATH_TYPE);
+    let mut segments = entry.split_inclusive('/');
+    if is_path && segments.any(|segment| matches!(segment, "./" | "../")) {
+        return Some(Problem::new("no segment of a path is `.` or `..`", true));
+    }
+
+    let literal = literal_name(entry, only == Some(OBJECT_TYPE), context);
+    let mut why = literal.or_else(|| path(entry).filter(|_| is_path))?;
+
+    let meanings = describe_evident_meanings(entry, only.as_slice());
+    let has_wildcard = entry.contains('*') || entry.starts_with('^');
+    let is_pattern = is_surely_pattern(entry) || (has_wildcard && meanings.is_none());
+
+    // In a binary name, any byte can look like a wildcard.
+    let is_binary = entry.contains(|c: char| c.is_control() && !c.is_whitespace());
+    let is_useless = is_pattern && !is_binary;
+    if let Some(meanings) = meanings.filter(|_| !is_allow && !is_useless) {
+        why = format!("{why}; the rule also denies {meanings}");
+    }
+    Some(Problem::new(why, is_useless))
+}
+
+/// Returns the reason why `entry` is unlikely to be the literal prefix of a name, if there is one.
+fn literal_name(entry: &str, only_objects: bool, context: &RuleContext) -> Option<String> {
     if let Some(problem) = stray_characters(entry) {
-        return Some(problem);
+        return Some(problem.into());
     }
     let has_pair = |open, close| entry.contains(open) && entry.contains(close);
     if entry.contains(['*', '?', '|'])
@@ -107,32 +177,55 @@ pub(super) fn name(entry: &str, only_objects: bool, context: &RuleContext) -> Op
 }
 
 /// Checks an entry in the `names` list of a rule that applies only to path locks.
-pub(super) fn path(entry: &str) -> Option<String> {
+fn path(entry: &str) -> Option<String> {
     let is_normalized = entry == "/" || !(entry.starts_with('/') || entry.contains("//"));
     (!is_normalized).then(|| "a path is matched without leading or repeated slashes".into())
 }
 
-/// Returns `true` if `entry` has a wildcard of regular expressions, SQL, MQTT, NATS or Go, or a
-/// placeholder. The same characters are accepted where ordinary names have them, as in `c++`.
-fn has_foreign_pattern(entry: &str) -> bool {
-    let is_percent_encoded = |rest: &str| {
-        let digits = rest.as_bytes().first_chunk::<2>();
-        digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+/// Returns `true` if `entry` has a wildcard of shells, regular expressions, SQL, MQTT, NATS or Go,
+/// or a variable, in a form that ordinary names do not have. `jobs[1]`, `{user1}:cart`, `cpu%/` and
+/// `page?id=1` can be names.
+fn is_surely_pattern(entry: &str) -> bool {
+    let encloses = |open, inner: &[char], close| {
+        let mut rests = entry.split(open).skip(1);
+        rests.any(|rest: &str| {
+            rest.split_once(close)
+                .is_some_and(|(text, _)| text.contains(inner))
+        })
     };
     let is_wildcard = |segment: &str| {
         let variable = segment.strip_prefix('$');
         matches!(segment, "+" | "#" | ">" | "...")
+            || segment
+                .strip_prefix('%')
+                .is_some_and(|rest| !is_percent_encoded(rest))
             || variable.is_some_and(|name| name.starts_with(char::is_alphabetic))
             || (segment.starts_with('<') && segment.ends_with('>'))
     };
-    let operators = [".+", ".>", r"\.", r"\/", r"\d+", r"\w+", r"\S+"];
+    let operators = [".+", ".>", r"\/", r"\d+", r"\w+", r"\S+", "${"];
     operators.iter().any(|operator| entry.contains(operator))
-        || !entry.split('%').skip(1).all(is_percent_encoded)
+        || (entry.contains(r"\.") && !entry.contains(r":\"))
+        || (entry.contains('?') && !entry.contains('='))
+        || entry.ends_with('%')
+        || encloses('[', &['-', '^'], ']')
+        || encloses('{', &[','], '}')
+        || encloses('(', &['|'], ')')
         || entry.split('/').any(is_wildcard)
 }
 
+/// Like [`is_surely_pattern`], but includes every percent sign that does not encode a byte.
+fn has_foreign_pattern(entry: &str) -> bool {
+    is_surely_pattern(entry) || !entry.split('%').skip(1).all(is_percent_encoded)
+}
+
+/// Returns `true` if `rest`, which follows a percent sign, starts with two hexadecimal digits.
+fn is_percent_encoded(rest: &str) -> bool {
+    let digits = rest.as_bytes().first_chunk::<2>();
+    digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+}
+
 /// Finds whitespace, invisible characters and lists that were written as one string.
-fn stray_characters(entry: &str) -> Option<String> {
+fn stray_characters(entry: &str) -> Option<&'static str> {
     let problem = if entry.trim() != entry || entry.contains(is_invisible) {
         "remove the surrounding spaces or invisible characters"
     } else if entry.contains(',') {
@@ -140,7 +233,7 @@ fn stray_characters(entry: &str) -> Option<String> {
     } else {
         return None;
     };
-    Some(problem.into())
+    Some(problem)
 }
 
 fn can_match(pattern: &str, identity: &str) -> bool {
@@ -149,17 +242,4 @@ fn can_match(pattern: &str, identity: &str) -> bool {
         (None, Some(end)) => identity.ends_with(end),
         (None, None) => identity == pattern,
     }
-}
-
-/// Returns `true` if `pattern` matches the identity of some user ID.
-fn can_match_unix_user(pattern: &str) -> bool {
-    // Three candidates are enough: 0, the pattern's trailing digits, and those digits preceded
-    // by 1. If any user ID matches, one of these does.
-    let text = pattern.trim_end_matches('*');
-    let digits = &text[text.trim_end_matches(|c: char| c.is_ascii_digit()).len()..];
-    let candidates = ["0".into(), digits.into(), format!("1{digits}")];
-    let mut uids = candidates
-        .iter()
-        .filter_map(|uid: &String| uid.parse::<u32>().ok());
-    uids.any(|uid| can_match(pattern, &format!("{UNIX_USER}{uid}")))
 }

@@ -1,4 +1,4 @@
-//! Tests that rules which can never match cause a warning, and that rules can be reloaded whichever
+//! Tests that rules which can never match are reported, and that rules can be reloaded whichever
 //! signal settings the server inherited.
 
 use std::fs;
@@ -12,19 +12,46 @@ use super::file;
 
 const ALLOW_ALL: &str = "[[allow]]\nwho = ['*']\nwhat = ['write', 'inspect']\n";
 
-/// Returns the warnings of `--check-config` for a deny rule with these keys.
-fn warnings(keys: &str) -> String {
-    let (dir, path) = file(&format!("{ALLOW_ALL}[[deny]]\n{keys}\n"));
+/// Returns the exit code and the messages of `--check-config` for a rule with these keys.
+fn check(list: &str, keys: &str) -> (Option<i32>, String) {
+    let (dir, path) = file(&format!("{ALLOW_ALL}[[{list}]]\n{keys}\n"));
     let socket = format!("unix:{}", dir.path().join("rmd.sock").display());
     let mut command = rmd_at(&socket, dir.path());
     command.args(["--name", "n1", "--rules", &path, "--check-config"]);
     let output = finish(command);
-    assert_eq!(code(&output), Some(0), "{keys}: {}", stderr(&output));
-    stderr(&output)
+    (code(&output), stderr(&output))
+}
+
+/// Returns the warnings for a deny rule with these keys.
+fn warnings(keys: &str) -> String {
+    let (exit, found) = check("deny", keys);
+    assert_eq!(exit, Some(0), "{keys}: {found}");
+    found
+}
+
+/// Returns the keys of one rule for each entry. The entry is on the rule's last line.
+fn rules_with(who: &[&str], names: &[&str], others: &[&str]) -> Vec<String> {
+    let who = who
+        .iter()
+        .map(|who| format!("what = ['operate']\nwho = ['{who}']"));
+    let names = names
+        .iter()
+        .map(|name| format!("what = ['write']\nnames = ['{name}']"));
+    let others = names.chain(others.iter().map(|&keys| keys.to_owned()));
+    who.chain(others.map(|keys| format!("who = ['*']\n{keys}")))
+        .collect()
+}
+
+/// Checks that a rule is reported with its last line and the expected exit code.
+fn assert_reported(list: &str, keys: &str, expected: i32) {
+    let (exit, found) = check(list, keys);
+    let place = format!("rules.toml:{}: ", 4 + keys.lines().count());
+    assert!(found.contains(&place), "{keys}: {found}");
+    assert_eq!(exit, Some(expected), "{keys}: {found}");
 }
 
 #[test]
-fn the_check_reports_each_entry_that_can_match_nothing_with_its_line() {
+fn entry_that_can_match_on_no_server_is_an_error_in_a_deny_rule_and_a_warning_otherwise() {
     let who = [
         "unix:uid=root",
         "unix:uid=1000 ",
@@ -33,32 +60,64 @@ fn the_check_reports_each_entry_that_can_match_nothing_with_its_line() {
         "unix:gid=0",
         "unix:uid=r*",
         "uid=0",
-        "root",
         "Anonymous",
         "anonymous, unix:uid=0",
+        "rm://client/a,rm://client/b",
+        "rm://client/batch-?",
+        "batch\u{200b}",
+        "CN=ada",
         "10.0.0.0/8",
-        "spiffe://prod/*",
     ];
-    let who = who.map(|who| format!("what = ['operate']\nwho = ['{who}']"));
-    let names = ["live/*", "*", "^live/", "live/?", " live/", "a/, b/"];
-    let names = names.map(|name| format!("who = ['*']\nwhat = ['write']\nnames = ['{name}']"));
+    let names = ["live/?", "*/live/", "live/%", "live/{a,b}/", "live/[0-9]"];
     let others = [
-        "who = ['*']\nnames = ['a']\nwhat = ['member']".to_owned(),
-        "who = ['*']\nwhat = ['write']\ntypes = ['object']\nnames = ['accounts/']".to_owned(),
+        "names = ['a']\nwhat = ['member']",
+        "what = ['write']\ntypes = ['path']\nnames = ['./live/']",
     ];
-    for keys in who.iter().chain(&names).chain(&others) {
-        let place = format!("rules.toml:{}: ", 4 + keys.lines().count());
-        let found = warnings(keys);
-        assert!(found.contains(&place), "{keys}: {found}");
+    for keys in rules_with(&who, &names, &others) {
+        assert_reported("deny", &keys, 78);
+        assert_reported("allow", &keys, 0);
     }
 }
 
-/// Returns the number of warnings for a deny rule with these names and types.
+#[test]
+fn doubtful_deny_entry_loads_with_a_warning() {
+    let who = ["root", "spiffe://prod/*", "Acme, Inc."];
+    let meant = ["live/*", "*", "^live/", " live/", "a/, b/"];
+    let literal = ["{user1}:cart", "jobs[1]", "ou=a,dc=b", "cpu%/", "page?id=1"];
+    let others = [
+        "names = ['a']\nwhat = ['operate', 'member']",
+        "what = ['write']\ntypes = ['object']\nnames = ['accounts/']",
+    ];
+    for keys in rules_with(&who, &[meant, literal].concat(), &others) {
+        assert_reported("deny", &keys, 0);
+    }
+}
+
+#[test]
+fn reload_with_a_useless_deny_entry_keeps_the_previous_rules() {
+    let rules = format!("{ALLOW_ALL}[[deny]]\nwho = ['unix:*']\nwhat = ['write']\n");
+    let (dir, path) = file(&rules);
+    let socket = format!("unix:{}", dir.path().join("rmd.sock").display());
+    let mut command = Command::new(&*RMD);
+    command.current_dir(dir.path());
+    command.args(["--data-dir", "data", "--wait-if-empty=false"]);
+    command.args(["--log", "info", "--listen", &socket, "--rules", &path]);
+    let server = Running::start(command);
+    server.lines.next().expect("the server is listening");
+
+    fs::write(&path, rules.replace("unix:*", "unix:uid=batch")).expect("written");
+    server.signal(Signal::HUP);
+    assert!(server.errors.find("reload failed").is_some());
+    let lock = finish(rmctl(&["--endpoints", &socket, "lock", "a", "--", "true"]));
+    assert_eq!(code(&lock), Some(77));
+}
+
+/// Returns the number of warnings for an allow rule with these names and types.
 fn name_warnings(names: &[&str], types: &str) -> usize {
     let names = names.join("', '");
-    let found = warnings(&format!(
-        "who = ['*']\nwhat = ['write']\nnames = ['{names}']\n{types}"
-    ));
+    let keys = format!("who = ['*']\nwhat = ['write']\nnames = ['{names}']\n{types}");
+    let (exit, found) = check("allow", &keys);
+    assert_eq!(exit, Some(0), "{keys}: {found}");
     found.matches("does not match as intended").count()
 }
 

@@ -332,3 +332,51 @@ fn membership_needs_a_rule_for_the_whole_node() {
     let rules = rules(vec![about("*", &[Action::Member], "a")], vec![]);
     assert!(rules.check_any(&who("x"), Action::Member).is_err());
 }
+
+#[test]
+fn deny_entry_covers_the_paths_that_it_evidently_means() {
+    let all = || vec![rule("*", &[Action::Write])];
+    for entry in ["a/live/", "a/live/*", "/a/live/", "a//live/", "^a/live/1$"] {
+        let rules = rules(all(), vec![about("*", &[Action::Write], entry)]);
+        let may_write = |path| {
+            let allowance = rules.allowance(&who("x"), crate::access::PATH_TYPE, &key(path));
+            allowance == Allowance::Everything
+        };
+        let paths = ["/", "a", "a/live", "a/live/1", "a/li", "a/lively", "b"];
+        let expected = [false, false, false, false, true, true, true];
+        assert_eq!(paths.map(may_write), expected, "{entry}");
+    }
+}
+
+#[test]
+fn intention_needs_the_right_for_some_path_below() {
+    let write = about("*", &[Action::Write], "a/b/");
+    let rules = rules(
+        vec![write, about("*", &[Action::Read], "c/")],
+        vec![about("*", &[Action::Read], "a/b/d/")],
+    );
+    let most = |path| {
+        let allowance = rules.intention_allowance(&who("x"), crate::access::PATH_TYPE, &key(path));
+        allowance.most()
+    };
+    assert_eq!(["/", "a", "a/b"].map(most), [Some(Access::Exclusive); 3]);
+    assert_eq!(most("c"), Some(Access::Share));
+    assert_eq!(["a/b/d", "a/c", "ab"].map(most), [None; 3]);
+}
+
+#[test]
+fn deny_rule_for_an_impossible_user_is_rejected() {
+    let with = |who| {
+        Rules::new(
+            vec![rule("*", &Action::ALL)],
+            vec![rule(who, &[Action::Read])],
+        )
+    };
+    for who in ["unix:uid=batch", "unix:gid=*"] {
+        assert!(matches!(
+            with(who),
+            Err(BadRules::NoSuchUser { number: 1, .. })
+        ));
+    }
+    assert!(with("unix:uid=7").is_ok() && with("unix:*").is_ok());
+}

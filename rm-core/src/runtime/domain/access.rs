@@ -19,6 +19,7 @@ use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::message::Message;
 use crate::owner::{CompactOwner, level_in};
 use crate::resource::ResourceType;
+use crate::runtime::host::check_level;
 use crate::runtime::resource::Resource;
 use crate::runtime::table::Table;
 use crate::runtime::table::erased::AnyPermit;
@@ -52,9 +53,8 @@ impl<T: ResourceType> AnyPermit for Table<T> {
     fn note_beyond_rules(&self, found: &mut BTreeSet<PeerId>) {
         self.each(|entry| match entry {
             ShardEntry::Live(resource, _) => {
-                let host = &self.context.host;
-                let allowance = |peer| host.allowance(peer, self.kind_id(), resource.key());
-                resource.with_owner(|owner| found.extend(owner.beyond(&allowance)));
+                let check = resource.access_check();
+                resource.with_owner(|owner| found.extend(owner.beyond(&check)));
             }
             ShardEntry::Compact(compact, _) => {
                 let owner = &compact.ledger.owner;
@@ -73,6 +73,9 @@ impl<T: ResourceType> AnyPermit for Table<T> {
 impl<T: ResourceType> Table<T> {
     /// Checks a debtor's request or claim against the access rules. Returns the access that the
     /// debtor is allowed, or the reason why the message is forbidden. Records nothing.
+    ///
+    /// A debtor with any restriction gets `Access::Share`, which limits its extra credit. On a
+    /// path, such credit suffices only for the intention to read, which every debtor may have.
     pub(crate) fn allowed(
         &self,
         from: PeerId,
@@ -84,15 +87,15 @@ impl<T: ResourceType> Table<T> {
             return Ok(Ok(Access::Exclusive));
         }
 
-        let host = &self.context.host;
-        let allowance = host.allowance(from, self.kind_id(), &item.key);
-        let permitted = match &allowance {
-            Allowance::Everything => return Ok(Ok(Access::Exclusive)),
-            Allowance::Shares(_) => Access::Share,
-            Allowance::Nothing(why) => return Ok(Err(why.clone())),
-        };
+        let (host, type_id) = (&*self.context.host, self.kind_id());
+        if host.allowance(from, type_id, &item.key) == Allowance::Everything {
+            return Ok(Ok(Access::Exclusive));
+        }
+        if let Allowance::Nothing(why) = host.intention_allowance(from, type_id, &item.key) {
+            return Ok(Err(why));
+        }
 
-        // The debtor may only share the resource, so the decision depends on the requested level.
+        // The debtor may use only some modes, so the decision depends on the requested level.
         let capital = self.capital(&item.key);
         let level = match &item.message {
             Message::Want(want) => want.level.read_level::<T::Credit, T::Level>(),
@@ -100,15 +103,12 @@ impl<T: ResourceType> Table<T> {
                 let credit = claim.amount.read::<T::Credit>();
                 credit.map(|credit| level_in::<T>(&credit, claim.classes, &capital))
             }
-            _ => return Ok(Ok(permitted)),
+            _ => return Ok(Ok(Access::Share)),
         };
         let level = level.map_err(|_| PeerMisbehaved::MalformedCredit)?;
 
-        let access = T::access(&level, &capital);
-        Ok(match allowance.check(access) {
-            Ok(()) => Ok(permitted),
-            Err(why) => Err(why.clone()),
-        })
+        let checked = check_level::<T>(host, from, (type_id, &item.key), &level, &capital);
+        Ok(checked.map(|()| Access::Share))
     }
 
     /// Calls `visit` for every resource in a shard, but skips idle (compacted) resources unless
@@ -154,9 +154,9 @@ impl<T: ResourceType> Table<T> {
         classes: Classes,
     ) -> bool {
         let capital = self.capital(key);
-        let access = T::access(&level_in::<T>(loan, classes, &capital), &capital);
-        let allowance = self.context.host.allowance(peer, self.kind_id(), key);
-        allowance.check(access).is_ok()
+        let level = level_in::<T>(loan, classes, &capital);
+        let resource = (self.kind_id(), key);
+        check_level::<T>(&*self.context.host, peer, resource, &level, &capital).is_ok()
     }
 }
 

@@ -3,8 +3,11 @@
 use std::sync::Arc;
 
 use super::Resource;
+use crate::access::Forbidden;
 use crate::command::Force;
+use crate::id::PeerId;
 use crate::resource::ResourceType;
+use crate::runtime::host::check_level;
 use crate::runtime::resource::loans::Lent;
 
 impl<T: ResourceType> Resource<T> {
@@ -36,17 +39,23 @@ impl<T: ResourceType> Resource<T> {
         });
     }
 
+    /// Returns a function that checks whether the access rules allow a debtor to have an amount.
+    pub(in crate::runtime) fn access_check(
+        &self,
+    ) -> impl Fn(PeerId, &T::Level) -> Result<(), Forbidden> {
+        let (host, resource) = (&*self.context.host, (self.kind_id(), &self.key));
+        move |peer, level| check_level::<T>(host, peer, resource, level, &self.capital)
+    }
+
     /// Returns `true` if every debtor that must return credit can be notified now.
     pub(in crate::runtime) fn can_enforce(&self) -> bool {
-        let host = &self.context.host;
-        let allowance = |peer| host.allowance(peer, self.kind_id(), &self.key);
-        self.with_owner(|owner| owner.beyond(&allowance).all(|peer| host.has_room(peer)))
+        let (host, check) = (&self.context.host, self.access_check());
+        self.with_owner(|owner| owner.beyond(&check).all(|peer| host.has_room(peer)))
     }
 
     /// Applies the changed access rules to this resource.
     pub(in crate::runtime) fn enforce(&self) {
-        let host = &self.context.host;
-        let allowance = |peer| host.allowance(peer, self.kind_id(), &self.key);
-        self.input(|inner, now| inner.owner.enforce(now, &allowance, &mut inner.fx));
+        let check = self.access_check();
+        self.input(|inner, now| inner.owner.enforce(now, &check, &mut inner.fx));
     }
 }

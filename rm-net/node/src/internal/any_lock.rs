@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::access::Access;
+use rm_core::access::{Access, NeededRights};
 use rm_core::error::LostReason;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::modes::{DeclaredType, TypeDescription};
@@ -231,12 +231,15 @@ impl AnyMode {
         }
     }
 
-    /// Returns the resources that a request for `name` takes, each with the access that it needs.
+    /// Returns the resources that a request for `name` takes, each with the rights that it needs.
     ///
     /// # Errors
     ///
     /// Fails if `name` is not a valid path.
-    pub fn resources(self, name: &ResourceKey) -> Result<Vec<(ResourceKey, Access)>, AcquireError> {
+    pub fn resources(
+        self,
+        name: &ResourceKey,
+    ) -> Result<Vec<(ResourceKey, NeededRights)>, AcquireError> {
         let access = match self {
             Self::ReadWrite(LockMode::Read) => Access::Share,
             Self::ReadWrite(_) => Access::Exclusive,
@@ -254,13 +257,14 @@ impl AnyMode {
                 let steps = PathType::steps(name.as_bytes(), mode != LockMode::Read)?;
                 let step = |(name, mode): (Vec<u8>, PathMode)| {
                     let key = ResourceKey::new(&name)?;
-                    let access = PathType::access(&mode.into(), &PathType.capital(&key));
-                    Ok((key, access))
+                    let capital = PathType.capital(&key);
+                    let rights = PathType::needed_rights(&key, &mode.into(), &capital);
+                    Ok((key, rights))
                 };
                 return steps.into_iter().map(step).collect();
             }
         };
-        Ok(vec![(name.clone(), access)])
+        Ok(vec![(name.clone(), access.into())])
     }
 
     /// Recreates the guard of `former` from the credit that a proxy has loaded. Returns `None` if

@@ -45,13 +45,14 @@ impl Server {
     pub(crate) fn on_query(self: &Arc<Self>, peer: &Arc<Peer>, id: u64, query: Query) {
         let (server, asker) = (Arc::clone(self), Arc::clone(peer));
         self.respond(peer, id, async move {
-            match server.check_query(&asker, &query) {
+            let answer = match server.check_query(&asker, &query) {
                 Ok(()) if is_long(&query) => server.answer_on_blocking_thread(&asker, query).await,
                 Ok(()) => server.answer(Some(&asker), query).await,
                 Err(why) => Answer::NotAllowed {
                     text: why.to_string(),
                 },
-            }
+            };
+            server.redact(&asker, answer)
         });
     }
 

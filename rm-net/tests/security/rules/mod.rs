@@ -2,6 +2,7 @@
 
 #[cfg(feature = "objects")]
 mod object_access;
+mod paths;
 
 use rm_core::access::{Action, Rule, Rules};
 use rm_core::command::{self, Command, Force};

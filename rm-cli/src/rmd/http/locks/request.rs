@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
-use rm_core::access::{Access, Allowance};
+use rm_core::access::NeededRights;
 use rm_core::id::ResourceKey;
 use rm_core::modes::DeclaredType;
-use rm_core::resource::ResourceType as _;
 use rm_core::session::LeaseTerms;
 use rm_node::Node;
 use rm_node::internal::NodeExt as _;
-use rm_types::PathType;
 
 use super::body::{HoldBody, invalid};
 use super::sender::Sender;
@@ -31,7 +29,7 @@ pub(super) struct HoldRequest {
     pub(super) terms: LeaseTerms,
     pub(super) timeout: Option<Duration>,
     /// The resources that the locks consist of.
-    pub(super) resources: Vec<(ResourceKey, Access)>,
+    pub(super) resources: Vec<(ResourceKey, NeededRights)>,
     /// The process whose exit releases the lock.
     pub(super) process: Option<i32>,
     /// The caller's user ID, if the caller is on a Unix socket.
@@ -97,19 +95,12 @@ impl HoldRequest {
         }
         let (rules, type_id) = (node.rules(), self.target.type_id());
         let identity = identity_of(self.user);
-        self.resources.iter().try_for_each(|(key, access)| {
-            let allowance = match rules.allowance(&identity, type_id, key) {
-                // Every path lock takes an intention lock on the root.
-                Allowance::Nothing(why)
-                    if (type_id, key.as_bytes()) == (PathType::ID, PathType::ROOT) =>
-                {
-                    Allowance::Shares(why)
-                }
-                allowance => allowance,
-            };
-            allowance
-                .check(*access)
-                .map_err(|why| format!("not allowed: {why}"))
+        self.resources.iter().try_for_each(|(key, rights)| {
+            let checked = rights.check(
+                || rules.allowance(&identity, type_id, key),
+                || rules.intention_allowance(&identity, type_id, key),
+            );
+            checked.map_err(|why| format!("not allowed: {why}"))
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use rm_core::access::Access;
+use rm_core::access::NeededRights;
 use rm_core::id::{NAME_BYTES_MAX, ResourceKey, TypeId};
 use rm_core::modes::DeclaredType;
 use rm_core::resource::ResourceType as _;
@@ -111,8 +111,8 @@ impl HoldTarget {
         self.listed.as_ref().map_or(1, Vec::len)
     }
 
-    /// Returns the resources that the locks consist of, each with the access that it needs.
-    pub(super) fn resources(&self) -> Result<Vec<(ResourceKey, Access)>, AcquireError> {
+    /// Returns the resources that the locks consist of, each with the rights that it needs.
+    pub(super) fn resources(&self) -> Result<Vec<(ResourceKey, NeededRights)>, AcquireError> {
         let mut resources = Vec::new();
         for TargetPart { name, mode } in &self.parts {
             resources.extend(mode.resources(name)?);
