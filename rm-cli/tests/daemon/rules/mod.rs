@@ -1,8 +1,12 @@
 //! Tests of the access rules of `rmd` through `rmctl`, with real processes, and of the escaping of
 //! untrusted text in logs and output.
 
+#[cfg(feature = "http")]
+mod hidden;
 mod reports;
 mod scopes;
+#[cfg(feature = "http")]
+mod site;
 
 use std::fs;
 
@@ -186,7 +190,7 @@ fn http_hides_the_locks_that_anonymous_callers_must_not_inspect() {
     use rm_test_support::cli::http::{self, get};
 
     let deny = "[[deny]]\nwho = ['*']\nwhat = ['inspect']\nnames = ['hidden/']\n";
-    let (_dir, path) = file(&format!("[[allow]]\nwho = ['*']\nwhat = ['write']\n{deny}"));
+    let (_dir, path) = file(&format!("{ALLOW_EVERYTHING}{deny}"));
     let (daemon, page) = http::daemon(&["--rules", &path]);
     let _holder = daemon.hold(&["hidden/1", "hidden/2", "open/1", "open/2"], "read line");
     for query in ["limit=1", "limit=1&of=cluster"] {
@@ -200,5 +204,21 @@ fn http_hides_the_locks_that_anonymous_callers_must_not_inspect() {
     for path in ["/resource", "/why"] {
         let status = |name| get(&page, &format!("{path}?type=1&name={name}")).status;
         assert_eq!((status("hidden/1"), status("open/1")), (403, 200), "{path}");
+    }
+}
+
+#[cfg(feature = "http")]
+#[test]
+fn http_needs_an_allow_rule_except_for_probes_and_metrics() {
+    use rm_test_support::cli::http::{self, get};
+
+    let (_dir, path) = file("[[allow]]\nwho = ['*']\nwhat = ['write']\n");
+    let (_daemon, page) = http::daemon(&["--rules", &path]);
+    let queries = ["/resource?type=1&name=a", "/why?type=1&name=a"];
+    for path in [&queries[..], &["/status", "/resources", "/waits", "/log"]].concat() {
+        assert_eq!(get(&page, path).status, 403, "{path}");
+    }
+    for path in ["/healthz", "/readyz", "/routez", "/metrics"] {
+        assert_eq!(get(&page, path).status, 200, "{path}");
     }
 }
