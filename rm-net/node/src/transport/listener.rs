@@ -16,7 +16,7 @@ use rm_core::access::Identity;
 use rm_process::ProcessBound;
 #[cfg(feature = "rustls")]
 use rm_process::ProcessLocal;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 #[cfg(feature = "rustls")]
 use tokio::sync::Semaphore;
 
@@ -27,6 +27,10 @@ use crate::sys::{AsFd as _, Shutdown, shutdown};
 
 /// Maximum number of addresses that one server listens on.
 pub(crate) const LISTENERS_MAX: usize = 16;
+
+/// The length of a TCP listen queue, unless the system allows less. All clients reconnect together
+/// after a restart, and an attempt that finds the queue full is repeated only after a second.
+const BACKLOG: u32 = 4_096;
 
 /// Maximum number of concurrent TLS handshakes. Each needs a few tens of KiB, so the total stays
 /// within a few hundred MiB. Further handshakes wait, and the wait counts against the timeout for
@@ -321,6 +325,18 @@ impl From<io::Error> for ListenError {
     }
 }
 
+fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+
+    // On Windows, this option would let the socket take over a port that is in use.
+    socket.set_reuseaddr(cfg!(unix))?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
 async fn bind(
     address: &Address,
     mode: u32,
@@ -334,7 +350,7 @@ async fn bind(
                 if !is_local && !transport.knows_callers() && !transport.trusts_network() {
                     return Err(ListenError::UntrustedPeers);
                 }
-                match TcpListener::bind(socket).await {
+                match listen(socket) {
                     Ok(listener) => return Ok(Listener::Tcp(listener)),
                     Err(error) => last = Some(error),
                 }
