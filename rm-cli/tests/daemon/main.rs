@@ -2,6 +2,7 @@
 
 mod agent;
 mod environment;
+mod epochs;
 #[cfg(feature = "http")]
 mod http;
 #[cfg(feature = "http")]

@@ -33,6 +33,8 @@ pub(crate) struct SharedNodeState {
     pub(crate) serves_callers: AtomicBool,
     /// The epoch sent in the header of each packet to a creditor.
     epoch: AtomicU32,
+    /// The newest view of a standalone server that this node has adopted as a debtor.
+    standalone_view: RwLock<Option<Arc<View>>>,
     /// The epoch of the newest adopted view, or `None` if this node does not use views.
     adopted: watch::Sender<Option<u32>>,
     /// The view that is sent to debtors.
@@ -56,6 +58,7 @@ impl Default for SharedNodeState {
             reads_directly: AtomicBool::new(false),
             serves_callers: AtomicBool::new(false),
             epoch: AtomicU32::new(0),
+            standalone_view: RwLock::default(),
             adopted: watch::Sender::new(None),
             view: RwLock::default(),
             withheld: AtomicUsize::new(0),
@@ -78,6 +81,29 @@ impl SharedNodeState {
 
     pub(crate) fn set_epoch(&self, epoch: u32) {
         self.epoch.fetch_max(epoch, Ordering::AcqRel);
+    }
+
+    /// Makes this debtor's later packets carry the epoch of `view`.
+    pub(crate) fn enter_view(&self, view: &Arc<View>) {
+        // A thread that reads the new epoch must also find the new view.
+        *self.standalone_view.write().unpoisoned() = view.is_standalone().then(|| Arc::clone(view));
+        self.set_epoch(view.epoch());
+    }
+
+    /// Limits the `epoch` of a hello for the registration `reg` to the views that may have had that
+    /// registration.
+    ///
+    /// A restarted standalone server takes its own epoch with an earlier registration as the sign
+    /// of a running clone of its disk, and enters another epoch.
+    #[cold]
+    fn epoch_of_hello(&self, epoch: u32, reg: u64) -> u32 {
+        let is_expected = |view: &View| view.members().iter().any(|member| member.reg == reg);
+        match &*self.standalone_view.read().unpoisoned() {
+            Some(view) if reg != 0 && !is_expected(view) => {
+                epoch.min(view.epoch().saturating_sub(1))
+            }
+            Some(_) | None => epoch,
+        }
     }
 
     /// Records that the view of `epoch` has been adopted. Packets from later epochs wait until
@@ -190,7 +216,11 @@ impl SharedNodeState {
     /// Wraps `body` in a packet of `epoch`. Handshakes and renewals carry the current time, and
     /// other packets carry the highest timestamp seen, which needs no clock read.
     #[inline]
-    pub(crate) fn packet(&self, epoch: u32, body: Body) -> Packet {
+    pub(crate) fn packet(&self, mut epoch: u32, body: Body) -> Packet {
+        if let Body::Hello(hello) = &body {
+            epoch = self.epoch_of_hello(epoch, hello.reg);
+        }
+
         let (stamp, wall_nanos) = match (&body, self.domain()) {
             // A hello has no timestamp, because the debtor does not follow the service time yet.
             (Body::Hello(_), _) | (_, None) => (Stamp(0), 0),

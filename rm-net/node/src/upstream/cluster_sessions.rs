@@ -429,7 +429,7 @@ impl ClusterSessions {
         }
 
         // Set the epoch first, so that later claims and requests carry the new epoch.
-        self.context.node_state.set_epoch(view.epoch());
+        self.context.node_state.enter_view(view);
         if domain.adopt(view).is_some() {
             tracing::info!(target: LOG_TARGET, %view, "adopted a new cluster view");
             // Until a relay's next review, each moved loan limits the leases of all its debtors.
