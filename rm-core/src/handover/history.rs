@@ -37,6 +37,7 @@ use crate::time::Time;
 use crate::view::{Member, MemberState, RootId, View};
 
 mod floor;
+mod withheld;
 
 /// Maximum number of past views that a member retains.
 pub const PAST_MAX: usize = 8;
@@ -206,6 +207,8 @@ impl History {
     /// Activates the current view once every other member has reported its history. A resource that
     /// no report covers is assumed to be lent for the view's lease duration or for `former_lease`,
     /// whichever is longer.
+    ///
+    /// Returns the pseudo debtors of the reported loans whose possible holders are listed.
     pub(crate) fn activate(
         &mut self,
         now: Time,
@@ -213,7 +216,7 @@ impl History {
         former_lease: Duration,
         floor: Floor,
         pseudo_debtors: &mut PseudoDebtors,
-    ) {
+    ) -> Vec<PeerId> {
         // This member's own report can omit the list of types with possibly stale values, because
         // each local resource already has its own staleness flag.
         let as_of = if now < floor.until {
@@ -227,7 +230,7 @@ impl History {
             past: self.reported(as_of, &BTreeSet::new()),
         };
         let Some(current) = self.past.last_mut() else {
-            return;
+            return Vec::new();
         };
         let view = Arc::clone(&current.view);
 
@@ -245,8 +248,9 @@ impl History {
             unclaimed.insert(pseudo_debtor, until, names);
             MissingLedger::Unknown(pseudo_debtor, until)
         };
+        let mut listed = Vec::new();
         let histories: Vec<_> = (histories.into_iter())
-            .map(|reported| MemberHistory::new(reported, floor, &mut lent_until))
+            .map(|reported| MemberHistory::new(reported, floor, &mut lent_until, &mut listed))
             .collect();
 
         // No report covers the resources of a failed root. That root stopped lending before its
@@ -279,34 +283,7 @@ impl History {
             view,
         };
         current.activation = Some(Arc::new(activation));
-    }
-
-    /// Records that `names` covers the loans that no member had reported when view `epoch` was
-    /// activated. Returns the ID of the pseudo debtor that represents those loans.
-    pub(crate) fn narrow_lost(&mut self, epoch: u32, names: &NameSummary) -> Option<PeerId> {
-        let is_current = self.view()?.epoch() == epoch;
-        let mut past = self.past.iter_mut();
-        let past = past.find(|past| past.view.epoch() == epoch)?;
-        let activation = Arc::make_mut(past.activation.as_mut()?);
-        let MissingLedger::Unknown(peer, _) = activation.lost else {
-            return None;
-        };
-
-        activation.unclaimed.narrow(peer, names);
-        if is_current {
-            activation.unclaimed_elsewhere.narrow(peer, names);
-        }
-        Some(peer)
-    }
-
-    /// Returns `true` if view `epoch` was activated with loans that no report covered, and those
-    /// loans may still be valid.
-    pub(crate) fn has_lost(&self, now: Time, epoch: u32) -> bool {
-        let past = self.past.iter().find(|past| past.view.epoch() == epoch);
-        let activation = past.and_then(|past| past.activation.as_ref());
-        activation.is_some_and(
-            |activation| matches!(activation.lost, MissingLedger::Unknown(_, until) if now < until),
-        )
+        listed
     }
 
     /// Returns `true` if `pseudo_debtor` has no loans. It was created to stand in for lost ledgers,
@@ -397,6 +374,8 @@ impl History {
                 view: Arc::clone(&past.view),
                 remaining,
                 unclaimed: names.unwrap_or_default(),
+                is_listed: activation
+                    .is_some_and(|activation| activation.unclaimed_elsewhere.are_listed(now)),
                 doubted_types: types.unwrap_or_default(),
             }
         });
@@ -477,6 +456,7 @@ impl MemberHistory {
         reported: ReportedHistory,
         floor: Floor,
         lent_until: &mut impl FnMut(Time, NameSummary) -> MissingLedger,
+        listed: &mut Vec<PeerId>,
     ) -> Self {
         let ReportedHistory {
             member,
@@ -493,7 +473,16 @@ impl MemberHistory {
                     return MissingLedger::Free;
                 }
                 let (until, names) = floor.apply(arrived, remaining, past.unclaimed);
-                lent_until(until, names)
+                let missing = lent_until(until, names);
+
+                // The list omits the holders of loans that were renewed without the reporter.
+                if let MissingLedger::Unknown(pseudo_debtor, _) = missing
+                    && past.is_listed
+                    && !floor.predates_view
+                {
+                    listed.push(pseudo_debtor);
+                }
+                missing
             });
             ReportedView {
                 view: past.view,

@@ -85,14 +85,16 @@ pub struct BorrowerChanges {
     pub changes: Vec<BorrowerChange>,
 }
 
-/// A member's copy of the borrower list of a departed member.
+/// A member's copy of the borrower list of a departed member, or the processes that the member
+/// itself awaits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::exhaustive_structs,
     reason = "the wire format encodes every field"
 )]
 pub struct KeptBorrowers {
-    /// The departed member whose borrowers are listed.
+    /// The departed member whose borrowers are listed. If this is the reporter, the list has the
+    /// possible holders of the loans that the report marks as listed.
     pub of: RootId,
     /// Whether this copy of the borrower list is complete.
     pub is_complete: bool,
@@ -199,13 +201,20 @@ pub(crate) fn union<'a>(
     // One acknowledgment releases a grant, so any single copy may lack a loan.
     let mut merged = BorrowerEntries::new();
     for (party, entry) in lists.iter().flat_map(|list| &list.parties) {
-        let known = merged.entry(*party).or_insert_with(|| entry.clone());
-        known.names = NameSummary::union([&known.names, &entry.names]);
-        if known.node_name.is_empty() {
-            known.node_name = Arc::clone(&entry.node_name);
-        }
+        merge(&mut merged, *party, entry);
     }
     Some(merged)
+}
+
+/// Makes `entries` cover the names of `entry` for the process `party`.
+pub(crate) fn merge(entries: &mut BorrowerEntries, party: Incarnation, entry: &BorrowerEntry) {
+    let known = entries.entry(party).or_insert_with(|| entry.clone());
+    if !known.names.includes(&entry.names) {
+        known.names = NameSummary::union([&known.names, &entry.names]);
+    }
+    if known.node_name.is_empty() {
+        known.node_name = Arc::clone(&entry.node_name);
+    }
 }
 
 /// Returns how many of the leading `entries` fit in one message. `None` stands for a removal.

@@ -89,6 +89,20 @@ impl NameSummary {
         patterns.cloned().collect()
     }
 
+    /// Returns the names that both summaries cover. The result may exceed [`PATTERNS_MAX`].
+    pub(crate) fn intersection(&self, other: &Self) -> Self {
+        // Two patterns overlap only if one of them includes the other.
+        let own = self
+            .patterns
+            .iter()
+            .filter(|pattern| other.has(pattern.position()));
+        let theirs = other
+            .patterns
+            .iter()
+            .filter(|pattern| self.has(pattern.position()));
+        own.chain(theirs).cloned().collect()
+    }
+
     /// Returns a summary that includes this one and has at most [`PATTERNS_MAX`] patterns.
     pub(crate) fn bounded(self) -> Self {
         if self.patterns.len() <= PATTERNS_MAX {
@@ -285,6 +299,15 @@ mod tests {
     fn unrelated_names_merge_into_everything() {
         let (summary, _) = summarize(('0'..='z').map(|first| format!("{first}name")));
         assert!(summary.is_everything());
+    }
+
+    #[test]
+    fn intersection_keeps_the_narrower_of_two_patterns() {
+        let prefix = |text: &str| SummaryPattern::Prefix(text.as_bytes().into());
+        let name = |text: &str| SummaryPattern::Name(text.as_bytes().into());
+        let one = NameSummary::from_iter([prefix("a/"), name("b/1"), name("c"), name("d")]);
+        let other = NameSummary::from_iter([prefix("a/x/"), prefix("b/"), name("c"), name("e")]);
+        assert_eq!(one.intersection(&other).to_string(), "a/x/*, b/1, c");
     }
 
     #[test]

@@ -19,11 +19,24 @@ struct LostLoans {
     until: Time,
     /// The resources that may be lent.
     names: NameSummary,
+    /// Whether the lender has a list of all processes that may have the loans.
+    is_listed: bool,
+}
+
+impl LostLoans {
+    fn are_valid(&self, now: Time) -> bool {
+        now < self.until && !self.names.is_empty()
+    }
 }
 
 impl UnclaimedLoans {
     pub(crate) fn insert(&mut self, pseudo_debtor: PeerId, until: Time, names: NameSummary) {
-        self.0.insert(pseudo_debtor, LostLoans { until, names });
+        let loans = LostLoans {
+            until,
+            names,
+            is_listed: false,
+        };
+        self.0.insert(pseudo_debtor, loans);
     }
 
     /// Makes the loans last at least until `floor`, unless they have expired.
@@ -33,11 +46,30 @@ impl UnclaimedLoans {
         }
     }
 
-    /// Records that `pseudo_debtor` has no loans outside `names`.
+    /// Records that a list has the possible holders of `pseudo_debtor`'s loans, and that they have
+    /// no loans outside `names`.
     pub(crate) fn narrow(&mut self, pseudo_debtor: PeerId, names: &NameSummary) {
         if let Some(unclaimed) = self.0.get_mut(&pseudo_debtor) {
-            unclaimed.names = names.clone();
+            unclaimed.names = unclaimed.names.intersection(names);
+            unclaimed.is_listed = true;
         }
+    }
+
+    /// Returns `true` if there are valid loans, and all of their possible holders are listed.
+    pub(crate) fn are_listed(&self, now: Time) -> bool {
+        self.has_listed(now) && self.valid(now).all(|unclaimed| unclaimed.is_listed)
+    }
+
+    /// Returns `true` if the possible holders of some valid loans are listed.
+    pub(crate) fn has_listed(&self, now: Time) -> bool {
+        self.valid(now).any(|unclaimed| unclaimed.is_listed)
+    }
+
+    /// Returns `true` if `pseudo_debtor` has valid loans whose possible holders are unknown.
+    #[cfg(feature = "testing")]
+    pub(crate) fn is_unlisted(&self, now: Time, pseudo_debtor: PeerId) -> bool {
+        let unclaimed = self.0.get(&pseudo_debtor);
+        unclaimed.is_some_and(|unclaimed| unclaimed.are_valid(now) && !unclaimed.is_listed)
     }
 
     /// Returns `true` if the resource `key` may be lent to `pseudo_debtor`.
@@ -65,6 +97,6 @@ impl UnclaimedLoans {
 
     fn valid(&self, now: Time) -> impl Iterator<Item = &LostLoans> {
         let all = self.0.values();
-        all.filter(move |unclaimed| now < unclaimed.until && !unclaimed.names.is_empty())
+        all.filter(move |unclaimed| unclaimed.are_valid(now))
     }
 }

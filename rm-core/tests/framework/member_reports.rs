@@ -18,6 +18,7 @@ use crate::single_node;
 mod closed_borrowers;
 mod cluster;
 mod idle_locks;
+mod inherited_waits;
 mod other_types;
 mod relay;
 mod renewals;

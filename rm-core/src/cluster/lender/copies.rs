@@ -33,6 +33,8 @@ pub(super) struct LedgerCopy {
     /// Whether this member served the resource using this copy of the ledger. If `false`, the copy
     /// came from another member's handover report.
     pub(super) is_own: bool,
+    /// Whether the member that served the ledger lists the possible holders of its unknown loans.
+    pub(super) is_listed: bool,
     pub(super) ledger: Ledger<Opaque>,
     /// The expiry time of each loan, on this node's clock.
     pub(super) until: Vec<Time>,
@@ -45,6 +47,7 @@ impl LedgerCopy {
             version,
             given: Vec::new(),
             is_own: true,
+            is_listed: false,
             ledger,
             until,
         }
@@ -57,6 +60,7 @@ impl LedgerCopy {
             key,
             version: self.version,
             remaining: self.until.iter().map(left).collect(),
+            is_listed: self.is_listed,
             given: self.given,
             book: self.ledger,
         }
@@ -100,6 +104,12 @@ impl Copies {
 
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns `true` if a copy relies on this member's list of awaited processes.
+    pub(super) fn needs_list(&self) -> bool {
+        let mut copies = self.0.iter().map(|packed| &packed.rest);
+        copies.any(|copy| copy.is_own && copy.is_listed)
     }
 
     /// Returns the copies from `index` on, as a report contains them.

@@ -102,7 +102,9 @@ impl Lender {
         }
 
         let copies = core::mem::take(&mut self.copies).into_values().flatten();
-        let ledgers = copies.filter_map(|(key, copy)| {
+        let ledgers = copies.filter_map(|(key, mut copy)| {
+            // The list of awaited processes is not saved.
+            copy.is_listed = false;
             let is_needed = copy.ledger.value.is_some() || !copy.ledger.loans.is_empty();
             (copy.is_own && is_needed).then(|| copy.reported(now, key))
         });

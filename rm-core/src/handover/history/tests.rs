@@ -272,6 +272,7 @@ fn unopened(views: &[&Arc<View>]) -> Vec<ReportedPast> {
         view: Arc::clone(view),
         remaining: None,
         unclaimed: NameSummary::default(),
+        is_listed: false,
         doubted_types: BTreeSet::new(),
     });
     reports.collect()

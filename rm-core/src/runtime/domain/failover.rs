@@ -8,6 +8,8 @@
 use core::convert::Infallible;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::Domain;
 use super::batches::ByShard;
 use crate::credit::{Credit, Opaque};
@@ -179,6 +181,25 @@ impl Domain {
     pub(crate) fn types_with_loans_above(&self, limit: u64) -> Vec<TypeId> {
         let loans = |type_id| self.table(type_id).map_or(0, |table| table.totals().loans);
         self.type_ids().filter(|&id| loans(id) > limit).collect()
+    }
+
+    /// Returns the names of the resources that have no state worth keeping.
+    #[cfg(feature = "testing")]
+    pub(crate) fn idle_resources<T: ResourceType>(&self) -> Vec<ResourceKey> {
+        let table = self.table(T::ID);
+        let Some(table) = table.and_then(|table| table.as_any().downcast_ref::<Table<T>>()) else {
+            return Vec::new();
+        };
+
+        let mut keys = Vec::new();
+        table.each(|entry| {
+            let is_idle = match entry {
+                ShardEntry::Live(resource, _) => resource.with_owner(Owner::is_idle),
+                ShardEntry::Compact(compact, _) => table.restore(compact).is_idle(),
+            };
+            keys.extend(is_idle.then(|| entry.key().clone()));
+        });
+        keys
     }
 
     /// Returns `true` if the type is registered.
@@ -398,13 +419,21 @@ fn ledger_of<T: ResourceType>(owner: &Owner<T>, freeze: &FreezeLoans<'_>) -> Opt
     }
 
     let capital = owner.capital();
-    let mut until = Vec::new();
+    let mut debtors = SmallVec::<[_; 2]>::new();
     let mut ledger = owner.ledger(|peer| {
         let debtor = freeze(peer);
-        until.push(debtor.until);
+        debtors.push((peer, debtor));
         debtor.holder
     });
+    let mut until = debtors.iter().map(|(_, debtor)| debtor.until).collect();
     collapse(&mut ledger, &mut until, capital);
+
+    // A merged loan has replaced the loans of all debtors.
+    let holders = ledger.loans.iter().map(|loan| loan.lessee);
+    let holders = holders.chain(core::iter::repeat(LoanHolder::Unknown));
+    let omitted = (debtors.into_iter().zip(holders))
+        .filter_map(|(debtor, holder)| (holder == LoanHolder::Unknown).then_some(debtor))
+        .collect();
 
     let encode = |credit| Ok::<_, Infallible>(T::encode_credit(&credit, capital));
     let Ok(mut ledger) = ledger.try_map(encode);
@@ -413,7 +442,11 @@ fn ledger_of<T: ResourceType>(owner: &Owner<T>, freeze: &FreezeLoans<'_>) -> Opt
     let (type_id, _) = T::identity(capital);
     ledger.capital_digest = (type_id >= FIRST_CUSTOM_ID).then(|| Opaque::of(capital).digest());
     omit_large_capital(&mut ledger);
-    Some(RemovedLedger { ledger, until })
+    Some(RemovedLedger {
+        ledger,
+        until,
+        omitted,
+    })
 }
 
 /// Omits the credit of a [merged](collapse) loan that covers a capital too large for a ledger. The

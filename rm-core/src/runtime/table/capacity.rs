@@ -20,7 +20,7 @@ use super::Table;
 use super::quota::UsageTrend;
 use super::shard::Cursor;
 use crate::credit::Credit as _;
-use crate::id::PeerId;
+use crate::id::{PeerId, ResourceKey};
 use crate::message::Message;
 use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
@@ -189,7 +189,9 @@ impl<T: ResourceType> Table<T> {
         if quota.bound.is_due(now) {
             let count = self.count_resources_of(debtor);
             let mut quotas = self.quotas.lock();
-            quotas.entry(debtor).or_default().bound.recount(now, count);
+            let quota = quotas.entry(debtor).or_default();
+            quota.bound.recount(now, count);
+            quota.withheld = 0;
             return true;
         }
 
@@ -209,11 +211,12 @@ impl<T: ResourceType> Table<T> {
         let quota = quotas.entry(debtor).or_default();
         quota.trend.record(count);
 
-        // A grace period keeps the resources that the debtor has left, which the count omits. Only
-        // the interval between recounts then limits their number.
+        // A grace period keeps the withheld resources that the debtor has left, which the count
+        // omits. Only the interval between recounts then limits their number.
         if !is_in_grace {
-            quota.bound.lower_to(count);
+            quota.withheld = 0;
         }
+        quota.bound.lower_to(count + quota.withheld);
         quota.trend
     }
 
@@ -225,11 +228,19 @@ impl<T: ResourceType> Table<T> {
         counts.sum()
     }
 
-    /// Returns `true` if loans that are in no ledger may exist, which prevents evictions.
+    /// Returns `true` if loans that are in no ledger may exist.
     fn is_in_grace(&self) -> bool {
         match self.context.term() {
             Some(term) => !term.grace(self.context.host.now()).is_zero(),
             None => matches!(self.context.role(), Role::Root { grace: true, .. }),
+        }
+    }
+
+    /// Returns `true` if a grace period keeps the resource `key` even after its debtors have left.
+    pub(super) fn is_withheld(&self, key: &ResourceKey) -> bool {
+        match self.context.term() {
+            Some(_) => !self.may_evict(self.context.host.now(), key),
+            None => self.is_in_grace(),
         }
     }
 

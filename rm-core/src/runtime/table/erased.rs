@@ -230,6 +230,8 @@ pub(crate) struct RemovedLedger {
     pub(crate) ledger: Ledger<Opaque>,
     /// The expiry time of each loan.
     pub(crate) until: Vec<Time>,
+    /// The debtors of the loans for which the ledger has no holder.
+    pub(crate) omitted: Vec<(PeerId, PseudoDebtor)>,
 }
 
 /// A function that receives each removed ledger.

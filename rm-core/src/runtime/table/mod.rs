@@ -462,8 +462,14 @@ impl<T: ResourceType> Table<T> {
         let is_from_debtor = matches!(item.message, Message::Want(_) | Message::Claim(_));
         // This closure runs under a shard's lock, so it must not recount the debtor's resources.
         let take_quota = || {
-            let quota = self.value_for(ResourceLimit::Quota, item);
-            self.quotas.lock().entry(from).or_default().take(quota)
+            let limit = self.value_for(ResourceLimit::Quota, item);
+            let is_withheld = self.is_withheld(&item.key);
+
+            let mut quotas = self.quotas.lock();
+            let quota = quotas.entry(from).or_default();
+            let has_capacity = quota.take(limit);
+            quota.withheld += u64::from(has_capacity && is_withheld);
+            has_capacity
         };
 
         let limit = self.value_for(ResourceLimit::Table, item);

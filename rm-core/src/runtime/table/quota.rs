@@ -76,6 +76,9 @@ impl Quota {
 pub(super) struct ResourceQuota {
     /// The bound that decides whether the debtor may create a resource.
     pub(super) bound: Quota,
+    /// The number of resources that the debtor has created since its last timed recount, and that a
+    /// grace period keeps.
+    pub(super) withheld: u64,
     /// The trend of all resources that the debtor uses, including those that others have created.
     pub(super) trend: UsageTrend,
     /// The next of those resources to visit for an idle recall.

@@ -4,8 +4,8 @@
 //! A cursor (the *clock hand*) cycles through the resources of each shard. At each resource, it
 //! applies these rules:
 //!
-//! * An unused resource with no loans is **evicted**. The shard keeps its high-water marks. During a
-//!   grace period, a root compacts such a resource instead.
+//! * An unused resource with no loans is **evicted**. The shard keeps its high-water marks. If a
+//!   root withholds the name during a grace period, it compacts the resource instead.
 //! * A debtor **returns** credit that has not been used for
 //!   [`idle_time`](crate::runtime::DomainSettings::idle_time). Clients and relays return credit that
 //!   was used only once much sooner, because it saves little and slows down a change of root.
@@ -42,15 +42,18 @@ use smallvec::SmallVec;
 use super::Table;
 use super::shard::{CompactResource, HighWaterMarks, Shard, ShardEntry};
 use crate::credit::Credit;
-use crate::id::PeerId;
+use crate::id::{PeerId, ResourceKey};
 use crate::owner::CompactOwner;
 use crate::resource::ResourceType;
-use crate::runtime::context::eviction::{Age, CacheBudget, EvictionVerdict, Round, Tick, Use};
+use crate::runtime::context::eviction::{
+    Age, CacheBudget, EvictionVerdict, GracePeriod, Round, Tick, Use,
+};
 use crate::runtime::resource::compact::CompactLedger;
 use crate::runtime::resource::{Resource, ResourceState};
 use crate::runtime::settings::Role;
 use crate::runtime::stats::totals::Totals;
 use crate::sync::{IS_MODELLED, Mutex, Ordering};
+use crate::time::Time;
 
 /// The number of resources considered for eviction each time a resource is inserted.
 const VISITS_AT_INSERT: usize = 2;
@@ -118,6 +121,23 @@ impl<T: ResourceType> Table<T> {
         count.saturating_sub(budget.resources).max(by_bytes)
     }
 
+    /// Returns the root's grace period, if it is in one at `now`.
+    pub(super) fn grace_period(&self, now: Time) -> Option<GracePeriod> {
+        let history = self.context.term()?;
+        let type_id = self.kind_id();
+        (!history.grace(now).is_zero()).then_some(GracePeriod {
+            history,
+            now,
+            type_id,
+        })
+    }
+
+    /// Returns `true` if the resource `key` may be evicted once it is idle.
+    pub(super) fn may_evict(&self, now: Time, key: &ResourceKey) -> bool {
+        self.grace_period(now)
+            .is_none_or(|grace| grace.may_evict(key))
+    }
+
     /// Returns the initial state for one eviction pass or sweep.
     fn begin_round(&self) -> Round {
         let budget = match self.context.role() {
@@ -126,9 +146,8 @@ impl<T: ResourceType> Table<T> {
         };
 
         let now = self.context.host.now();
-        let term = self.context.term();
         Round {
-            may_evict: term.is_none_or(|term| term.grace(now).is_zero()),
+            grace: self.grace_period(now),
             now: Tick::at(now),
             is_root: budget.is_none(),
             budget,
@@ -246,8 +265,8 @@ impl<T: ResourceType> Table<T> {
 
             // A root is evicted in its live form, which has the high-water marks.
             if let ShardEntry::Compact(compact, _) = entry
-                && round.may_evict
                 && compact.ledger.owner.is_empty_root()
+                && round.may_evict(&compact.key)
             {
                 self.wake(entry, view_epoch);
             }
@@ -369,7 +388,8 @@ impl<T: ResourceType> Table<T> {
         }
 
         resource.visit(|usage, age, owner| {
-            if is_unshared && round.may_evict && usage.used != Use::Now && owner.is_idle() {
+            let is_idle = is_unshared && usage.used != Use::Now && owner.is_idle();
+            if is_idle && round.may_evict(resource.key()) {
                 return EvictionVerdict::Evict;
             }
 
@@ -461,9 +481,9 @@ impl<T: ResourceType> Table<T> {
             return None;
         }
 
-        let term = self.context.term();
         let now = self.context.host.now();
-        let may_evict = term.is_none_or(|term| term.grace(now).is_zero());
+        let grace = self.grace_period(now);
+        let may_evict = || grace.is_none_or(|grace| grace.may_evict(resource.key()));
         let (is_idle, compact, age) = resource.visit(|usage, age, owner| {
             // The visit has cleared the evidence of the use, which the next sweep would need.
             if usage.used != Use::No {
@@ -472,7 +492,7 @@ impl<T: ResourceType> Table<T> {
 
             let is_unused = usage.used != Use::Now;
             (
-                is_unused && may_evict && owner.is_idle(),
+                is_unused && owner.is_idle() && may_evict(),
                 (is_unused && owner.is_cheap_to_compact())
                     .then(|| owner.compact())
                     .flatten(),

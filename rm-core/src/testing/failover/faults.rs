@@ -13,6 +13,7 @@ use crate::testing::coordinator::Network as Way;
 use crate::testing::random::Random;
 use crate::time::Time;
 
+mod late_claims;
 mod missed_release;
 mod orderly;
 
@@ -119,6 +120,7 @@ impl Faults {
         let first = match world.plan.kind {
             Kind::Deaths | Kind::Restarts => LEASE,
             Kind::Heirs => 2 * LEASE,
+            _ if world.plan.has(Extra::LateClaims) => LEASE,
             _ => part(&mut random, LEASE),
         };
         Self {
@@ -150,6 +152,10 @@ impl Faults {
             return self.plan_orderly_change(world);
         }
         self.add_extras(world);
+        if world.plan.has(Extra::LateClaims) {
+            self.delay_claims(world);
+            return Ok(());
+        }
         if world.plan.has(Extra::MissedReleases)
             && self.random.one_in(2)
             && self.miss_release(world)

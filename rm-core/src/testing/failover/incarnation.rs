@@ -253,7 +253,9 @@ impl<T: ResourceType> Live<T> {
         self.borrower.domain.sweep();
         self.borrower.hand_over(local, out)?;
         if let Some(lending) = &mut self.lending {
-            lending.domain.sweep();
+            if lending.sweep::<T>(local)? {
+                out.count("eviction in a grace period");
+            }
             lending.hand_over(out)?;
         }
         Ok(())

@@ -21,6 +21,8 @@ use crate::resource::ResourceType;
 use crate::session::packet::Body;
 use crate::view::{Member, View};
 
+mod waits;
+
 /// Maximum time for other members to acknowledge that they have recorded a wider summary, if no fault
 /// is injected.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);

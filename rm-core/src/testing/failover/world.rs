@@ -60,6 +60,8 @@ pub(super) struct World<T: ResourceType> {
     pub(super) trusted: Vec<Vec<(T::Credit, Time)>>,
     /// The time until which a hold may start although another limit of its name is held.
     pub(super) overlaps_until: Time,
+    /// The time until which a member may wait for loans whose possible holders are unknown.
+    pub(super) unlisted_until: Time,
     pub(super) is_closing: bool,
     pub(super) last_view: Option<View>,
     /// The time at which `last_view` was written.
@@ -128,6 +130,7 @@ impl<T: ResourceType> World<T> {
             released: BTreeSet::new(),
             requests: Vec::new(),
             overlaps_until: Time::ZERO,
+            unlisted_until: Time::ZERO,
             is_closing: false,
             last_view: None,
             view_since: Time::ZERO,
@@ -338,6 +341,7 @@ impl<T: ResourceType> World<T> {
         };
         self.processes[index].work(&mut stage, &mut self.requests)?;
         self.check_claims(index)?;
+        self.check_wait(index)?;
         self.survey(index)?;
         for from in asked {
             self.answer(index, from);

@@ -101,6 +101,19 @@ impl Outbox {
         }
     }
 
+    /// Counts the waits that a message from another member hands over.
+    fn on_member_message(&mut self, body: &Body) {
+        let Body::Report(report) = body else {
+            return;
+        };
+        if report.past.iter().any(|past| past.is_listed) {
+            self.count("inherited wait");
+        }
+        if report.books.iter().any(|ledger| ledger.is_listed) {
+            self.count("inherited unknown loan");
+        }
+    }
+
     /// Counts one occurrence of a fault or behavior.
     pub(super) fn count(&mut self, name: &'static str) {
         *self.counts.faults.entry(name).or_default() += 1;

@@ -1,0 +1,48 @@
+//! The parts of a lender's state that only the failover simulation reads.
+
+use core::time::Duration;
+
+use super::Lender;
+use crate::handover::history::{MissingLedger, RootStatus};
+use crate::id::{ResourceKey, TypeId};
+use crate::ledger::LoanHolder;
+use crate::time::Time;
+
+impl Lender {
+    /// Returns `true` if the current view has started a wait for which no borrower list applies.
+    pub(crate) fn lacks_borrower_list(&self, now: Time) -> bool {
+        self.history.lacks_list(now) || self.renewals.floor.predates_view
+    }
+
+    /// Returns how long loans without a known holder remain, in the history or in the ledgers of
+    /// `keys`.
+    pub(crate) fn unknown_loans_remaining(
+        &self,
+        now: Time,
+        type_id: TypeId,
+        keys: &[ResourceKey],
+    ) -> Duration {
+        let mut remaining = self.history.grace(now);
+        let Some(domain) = self.domain.upgrade() else {
+            return remaining;
+        };
+        if self.pseudo_debtors.next_end().is_none() {
+            return remaining;
+        }
+
+        for peer in keys.iter().flat_map(|key| domain.debtors(type_id, key)) {
+            if let Some(debtor) = self.pseudo_debtors.find(peer)
+                && debtor.holder == LoanHolder::Unknown
+            {
+                remaining = remaining.max(debtor.until.since(now));
+            }
+        }
+        remaining
+    }
+
+    /// Returns `true` if the resource would open with a loan to an unknown debtor.
+    pub(crate) fn withholds(&self, now: Time, type_id: TypeId, key: &ResourceKey) -> bool {
+        let status = self.history.root_status(now, type_id, key);
+        matches!(status, RootStatus::Active(MissingLedger::Unknown(..)))
+    }
+}

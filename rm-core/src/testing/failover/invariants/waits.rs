@@ -1,0 +1,77 @@
+//! The checks that a grace period delays no more than it must.
+
+use core::time::Duration;
+
+use super::super::driver::Lending;
+use super::{Extra, Fault, LEASE, World};
+use crate::resource::ResourceType;
+use crate::time::Time;
+
+/// The longest wait that need not be for a process. Rounding lets ledgers outlast a grace period.
+const NEGLIGIBLE: Duration = LEASE.checked_div(10).expect("the divisor is not zero");
+
+impl<T: ResourceType> World<T> {
+    /// Checks that the member `index` withholds credit only for processes that have yet to claim.
+    ///
+    /// A member that had no borrower list must wait for a lease instead, and so must every member
+    /// that inherits its wait.
+    pub(in crate::testing::failover) fn check_wait(&mut self, index: usize) -> Result<(), Fault> {
+        let process = &self.processes[index];
+        let local = process.clock.read(self.now);
+        let Some(lending) = process.live.as_ref().and_then(|live| live.lending.as_ref()) else {
+            return Ok(());
+        };
+        let lender = &lending.lender;
+        if !lender.is_active() {
+            // The wait may be in a report, or in a ledger that is not restored yet.
+            if self.now < self.unlisted_until {
+                self.unlisted_until = self.now.after(2 * LEASE);
+            }
+            return Ok(());
+        }
+
+        let is_excused = self.now < self.unlisted_until || lender.lacks_borrower_list(local);
+        let remaining = lender.unknown_loans_remaining(local, T::ID, &self.keys);
+        if is_excused && !remaining.is_zero() {
+            self.unlisted_until = self.now.after(2 * LEASE);
+        }
+
+        let drops_lists = [Extra::MixedReleases, Extra::MixedTypes];
+        if is_excused || drops_lists.iter().any(|extra| self.plan.has(*extra)) {
+            return Ok(());
+        }
+
+        let mut awaited = lender.awaited(local, Duration::ZERO);
+        if remaining > NEGLIGIBLE && awaited.all(|(process, _)| lending.has_claimed(*process)) {
+            let name = process.name.escape_ascii();
+            return Err(Fault(format!(
+                "{name} waits {remaining:?} longer, although every borrower has claimed"
+            )));
+        }
+        Ok(())
+    }
+}
+
+impl Lending {
+    /// Runs an eviction sweep, and checks that a grace period keeps only the idle resources that
+    /// the root withholds. Returns `true` if the sweep has evicted a resource in a grace period.
+    pub(in crate::testing::failover) fn sweep<T: ResourceType>(
+        &self,
+        now: Time,
+    ) -> Result<bool, Fault> {
+        let count = self.domain.resource_count();
+        self.domain.sweep();
+        if !self.lender.is_active() || self.lender.grace(now).is_zero() {
+            return Ok(false);
+        }
+
+        let mut idle = self.domain.idle_resources::<T>().into_iter();
+        match idle.find(|key| !self.lender.withholds(now, T::ID, key)) {
+            Some(key) => Err(Fault(format!(
+                "{} keeps the idle resource {key}, which takes the place of a new name",
+                self.lender.id()
+            ))),
+            None => Ok(self.domain.resource_count() < count),
+        }
+    }
+}
