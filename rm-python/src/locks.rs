@@ -181,7 +181,7 @@ impl PyRwLock {
     fn _is_held(&self) -> PyResult<PyOperation> {
         let observe = self.observe(|lock| async move {
             let resource = lock.resource().expect("the name was validated");
-            let view = resource.observe(ObserveAt::Now).await?;
+            let view = resource.observe(ObserveAt::NowWithReaders).await?;
             let is_held = view.as_ref().map_or(Ok(false), has_holder)?;
             Ok(OperationOutput::Flag(is_held))
         })?;

@@ -4,10 +4,11 @@ use std::fmt::Write as _;
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Entry, EntryKind, ResourceView, Summary};
+use rm_node::internal::is_redundant;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::io::output::{describe_mode, duration, escape_text, hex, millis, readable};
+use crate::io::output::{describe_mode, duration, escape_text, hex, millis, plural, readable};
 
 /// The totals of one resource.
 #[derive(JsonSchema, Serialize)]
@@ -43,7 +44,9 @@ pub(crate) struct ShowLine {
     fence_text: String,
     /// The holders, the nodes with cached credit, and the waiting requests.
     entries: Vec<EntryLine>,
-    /// The number of omitted entries. At least 1 if a lock without known holders may be held.
+    /// The number of unlisted nodes that only cache the resource.
+    omitted_caches: u32,
+    /// The number of other omitted entries. At least 1 if a lock without known holders may be held.
     omitted: u32,
 }
 
@@ -86,6 +89,7 @@ pub(crate) fn unknown(name: &ResourceKey) -> ResourceView {
         key: name.clone(),
         entries: Vec::new(),
         omitted: 0,
+        omitted_caches: 0,
         fence: 0,
     }
 }
@@ -102,20 +106,14 @@ pub(crate) fn describe(view: &ResourceView) -> String {
     for entry in entries.filter(|entry| !is_redundant(entry, &view.entries)) {
         write!(text, "\n  {}", describe_entry(entry)).expect("writing to a string cannot fail");
     }
+    if view.omitted_caches > 0 {
+        let caches = plural(view.omitted_caches, "more node has", "more nodes have");
+        write!(text, "\n  {caches} it cached").expect("writing to a string cannot fail");
+    }
     if view.omitted > 0 {
         write!(text, "\n  and {} more", view.omitted).expect("writing to a string cannot fail");
     }
     text
-}
-
-/// Returns `true` if `entry` only shows that a node has credit, and another entry gives details on
-/// how that credit is used.
-fn is_redundant(entry: &Entry, all: &[Entry]) -> bool {
-    let is_better = |other: &Entry| {
-        let is_same = other.owner().is(entry.owner()) && other.kind != EntryKind::Caches;
-        other.kind != EntryKind::Waits && (is_same || super::is_behind(other, entry))
-    };
-    entry.kind == EntryKind::Caches && all.iter().any(is_better)
 }
 
 fn describe_entry(entry: &Entry) -> String {
@@ -176,6 +174,7 @@ impl From<&ResourceView> for ShowLine {
             fence: view.fence,
             fence_text: view.fence.to_string(),
             entries: view.entries.iter().map(EntryLine::from).collect(),
+            omitted_caches: view.omitted_caches,
             omitted: view.omitted,
         }
     }

@@ -52,6 +52,8 @@ struct Sums {
     waiting: u64,
     /// The number of locks for which the node did not respond to the query.
     silent: u64,
+    /// For a server, the number of idle caches below it that the other lines do not count.
+    omitted_caches: u64,
 }
 
 /// Totals keyed by the path from the server to the node, so that parents sort before their
@@ -77,7 +79,7 @@ pub(crate) async fn run(
         branches.entry(vec![(server.clone(), None)]).or_default();
         if let Some(view) = servers.show(summary.type_id, &summary.key).await? {
             add(&mut branches, &server, &view);
-            if view.omitted > 0 {
+            if view.omitted > 0 || view.omitted_caches > 0 {
                 crowded.push(view.key);
             }
         }
@@ -128,10 +130,10 @@ async fn find(
 }
 
 fn add(branches: &mut Branches, server: &str, view: &ResourceView) {
-    branches
-        .entry(vec![(server.into(), None)])
-        .or_default()
-        .lent += 1;
+    let root = branches.entry(vec![(server.into(), None)]).or_default();
+    root.lent += 1;
+    root.omitted_caches += u64::from(view.omitted_caches);
+
     for entry in &view.entries {
         let sums = branches.entry(way(server, entry, view)).or_default();
         match entry.kind {
@@ -192,6 +194,7 @@ fn identify(mut branches: Branches) -> Branches {
             total.held += sums.held;
             total.waiting += sums.waiting;
             total.silent += sums.silent;
+            total.omitted_caches += sums.omitted_caches;
         }
     }
     branches
@@ -221,8 +224,9 @@ fn describe(branches: &Branches) -> String {
     let header = ["NODE", "LENT", "HELD", "WAITING", ""].map(String::from);
     let ways: Vec<&Vec<TreeNode>> = branches.keys().collect();
     let rows = branches.iter().enumerate().map(|(index, (way, sums))| {
-        let silent = match sums.silent {
-            0 => String::new(),
+        let remark = match (sums.silent, sums.omitted_caches) {
+            (0, 0) => String::new(),
+            (0, caches) => output::plural(caches, "more idle cache", "more idle caches"),
             _ => "does not answer".into(),
         };
         vec![
@@ -230,7 +234,7 @@ fn describe(branches: &Branches) -> String {
             sums.lent.to_string(),
             sums.held.to_string(),
             sums.waiting.to_string(),
-            silent,
+            remark,
         ]
     });
     let table = output::table(
@@ -289,6 +293,7 @@ mod tests {
                 entry(EntryKind::Silent, "web", ""),
             ],
             omitted: 0,
+            omitted_caches: 0,
             fence: 1,
         };
         let mut branches = Branches::new();

@@ -1,6 +1,7 @@
 //! Tests of `rmd` as a server and as a host agent: settings, access control and HTTP.
 
 mod agent;
+mod crowds;
 mod environment;
 mod epochs;
 #[cfg(feature = "http")]

@@ -423,6 +423,7 @@ macro_rules! driver_packet {
             | Body::Inspected { .. }
             | Body::ListTypes { .. }
             | Body::FindRoots { .. }
+            | Body::FindWriter { .. }
             | Body::Look(_)
             | Body::Types { .. }
             | Body::Report(_)

@@ -86,6 +86,7 @@ impl Body {
             | Self::Inspected { .. }
             | Self::ListTypes { .. }
             | Self::FindRoots { .. }
+            | Self::FindWriter { .. }
             | Self::Look(_)
             | Self::Types { .. }
             | Self::RenewOrphans(_)

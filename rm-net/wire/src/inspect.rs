@@ -3,7 +3,7 @@
 //! A query from a newer version is not a decoding error. The node responds with
 //! [`Answer::Unknown`], which is encoded as an `Inspected` message without an answer.
 
-use rm_core::id::{NodeId, Order, TypeId};
+use rm_core::id::{NodeId, Order, ResourceKey, TypeId};
 use rm_core::inspect::{
     Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, LIST_MAX, Query, ResourceView, StatusView,
     Summary,
@@ -50,6 +50,7 @@ pub(super) fn query_out(id: u64, query: &Query) -> Result<pb::Inspect, WireError
     Ok(pb::Inspect {
         id,
         hold: None,
+        only_writer: false,
         query,
     })
 }
@@ -62,10 +63,25 @@ pub(super) fn hold_query_out(id: u64, query: &HoldQuery) -> Result<pb::Inspect, 
     })
 }
 
+pub(super) fn writer_query_out(
+    id: u64,
+    type_id: TypeId,
+    key: &ResourceKey,
+    is_for_root: bool,
+) -> Result<pb::Inspect, WireError> {
+    let key = key.clone();
+    Ok(pb::Inspect {
+        hold: is_for_root.then_some(0),
+        only_writer: true,
+        ..query_out(id, &Query::Show { type_id, key })?
+    })
+}
+
 pub(super) const fn roots_query_out(id: u64) -> pb::Inspect {
     pb::Inspect {
         id,
         hold: None,
+        only_writer: false,
         query: Some(ROOTS_QUERY),
     }
 }
@@ -79,6 +95,14 @@ pub(super) fn inspect_in(question: pb::Inspect) -> Result<Body, WireError> {
         return Ok(Body::FindRoots { id });
     }
     Ok(match (query_in(question.query)?, question.hold) {
+        (Query::Show { type_id, key }, hold @ (None | Some(0))) if question.only_writer => {
+            Body::FindWriter {
+                id,
+                type_id,
+                key,
+                is_for_root: hold.is_some(),
+            }
+        }
         (Query::Show { type_id, key }, Some(token)) => {
             let query = HoldQuery {
                 type_id,
@@ -180,6 +204,7 @@ pub(super) const fn types_query_out(id: u64) -> pb::Inspect {
     pb::Inspect {
         id,
         hold: None,
+        only_writer: false,
         query: Some(pb::inspect::Query::Types(pb::TypesQuery {})),
     }
 }
@@ -241,6 +266,7 @@ fn view_out(view: &ResourceView) -> Result<pb::ResourceView, WireError> {
             .map(entry_out)
             .collect::<Result<_, _>>()?,
         omitted: view.omitted,
+        omitted_caches: view.omitted_caches,
         fence: view.fence,
     })
 }
@@ -256,6 +282,7 @@ fn view_in(view: pb::ResourceView) -> Result<ResourceView, WireError> {
             .map(entry_in)
             .collect::<Result<_, _>>()?,
         omitted: view.omitted,
+        omitted_caches: view.omitted_caches,
         fence: view.fence,
     })
 }

@@ -10,13 +10,11 @@ use std::time::Duration;
 
 use rm_core::id::{Boot, Order, ResourceKey, TypeId};
 use rm_core::inspect::{ENTRIES_MAX, Entry, EntryKind, NodeRef, ResourceView};
-use rm_node::internal::BEFORE_RESTART;
+use rm_node::internal::{BEFORE_RESTART, is_behind};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::report::is_behind;
-
-/// The number of borrowing nodes, and of waiting nodes, that a server or relay queries.
+/// The number of waiting nodes that a server or relay queries.
 const QUERIED_NODES_MAX: usize = 64;
 /// The modes in which an ancestor covers no path below it.
 pub(super) const INTENTIONS: [&str; 2] = ["IntentRead", "IntentWrite"];
@@ -179,7 +177,7 @@ impl Graph {
         let place = |order: &Order| waits.iter().position(|(_, it)| it.order == Some(*order));
         let age = |wait: &usize| waits[*wait].1.age;
         let mut holders: Vec<GraphHolder> = Vec::new();
-        let mut caches = 0;
+        let mut caches = view.omitted_caches as usize;
         for (position, entry) in entries {
             let has = match entry.kind {
                 EntryKind::Holds => Possession::Held,
@@ -255,6 +253,7 @@ impl Graph {
             key: key.clone(),
             entries: Vec::new(),
             omitted: 0,
+            omitted_caches: 0,
             fence: 0,
         });
         Self { doubts, ..nothing }
@@ -437,6 +436,7 @@ pub(crate) mod tests {
             key: ResourceKey::new(name.as_bytes()).expect("valid name"),
             entries,
             omitted: 0,
+            omitted_caches: 0,
             fence: 7,
         }
     }

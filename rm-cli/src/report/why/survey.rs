@@ -6,6 +6,7 @@
 use rm_core::id::ResourceKey;
 use rm_core::inspect::{ENTRIES_MAX, Entry, EntryKind, ResourceView};
 use rm_core::resource::ResourceType as _;
+use rm_node::internal::is_behind;
 use rm_types::PathType;
 
 use super::graph::{Graph, GraphHolder, GraphWait};
@@ -14,7 +15,6 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, plural, readable};
 use crate::remote::keys::ResourceId;
 use crate::remote::servers::{Reach, Scope, Servers};
-use crate::report::is_behind;
 
 /// The state of a lock or of one resource.
 #[derive(Clone, Debug)]

@@ -61,8 +61,9 @@ impl Domain {
         answer(self.tables(), self.context(), query, names, is_visible)
     }
 
-    /// Returns a consistent snapshot of one resource and all its debtors. The debtors are in the
-    /// same order as their entries in the snapshot. Returns `None` if the resource is unknown.
+    /// Returns a consistent snapshot of one resource, and each debtor with the mode of its loan.
+    /// The debtors are in the same order as their entries in the snapshot. Returns `None` if the
+    /// resource is unknown.
     #[doc(hidden)]
     #[must_use]
     pub fn show(
@@ -70,7 +71,7 @@ impl Domain {
         type_id: TypeId,
         key: &ResourceKey,
         names: &PeerNames<'_>,
-    ) -> Option<(ResourceView, Vec<PeerId>)> {
+    ) -> Option<(ResourceView, Vec<(PeerId, String)>)> {
         let table = self.table(type_id)?;
         table.show(key, names)
     }
@@ -323,14 +324,16 @@ impl<T: ResourceType> AnyInspect for Table<T> {
         &self,
         key: &ResourceKey,
         names: &PeerNames<'_>,
-    ) -> Option<(ResourceView, Vec<PeerId>)> {
+    ) -> Option<(ResourceView, Vec<(PeerId, String)>)> {
         let resource = self.find(key)?;
         let now = resource.context().host.now();
 
         let shown = resource.with_holders(|owner, guards| {
             let loans = rare_modes_first(owner.loans(), |(_, loan)| owner.level_held(loan));
-            let view = view(&resource, owner, &loans, guards, now, names);
-            (view, loans.into_iter().map(|(peer, _)| peer).collect())
+            let loans = loans.into_iter();
+            let loans =
+                Vec::from_iter(loans.map(|(peer, loan)| (peer, describe_loan(owner, loan))));
+            (view(&resource, owner, &loans, guards, now, names), loans)
         });
         Some(shown)
     }
@@ -390,7 +393,7 @@ fn summary<T: ResourceType>(table: &Table<T>, entry: &ShardEntry<T>) -> Option<S
 fn view<T: ResourceType>(
     resource: &Resource<T>,
     owner: &Owner<T>,
-    loans: &[(PeerId, &T::Credit)],
+    loans: &[(PeerId, String)],
     guards: &dyn Fn(Token) -> u32,
     now: Time,
     names: &PeerNames<'_>,
@@ -398,11 +401,6 @@ fn view<T: ResourceType>(
     let context = resource.context();
     let own_node = context.owner_settings.party.node;
     let mode = |held| describe_mode::<T>(&owner.level_held(held), owner.capital()).into_owned();
-    // The amounts of a conflict table are derived, so only its mode names are meaningful to users.
-    let amount = |loan| match T::layout(owner.capital()) {
-        None => format!("{loan:?}"),
-        Some(_) => mode(loan),
-    };
     let graph = owner.wait_graph();
 
     let mut entries = Vec::new();
@@ -435,12 +433,12 @@ fn view<T: ResourceType>(
     // crowds out the other.
     let capacity = ENTRIES_MAX - entries.len();
     let reserved_for_waiters = requests().take(capacity / 2).count();
-    for &(peer, loan) in loans.iter().take(capacity - reserved_for_waiters) {
+    for &(peer, ref mode) in loans.iter().take(capacity - reserved_for_waiters) {
         let (node, node_id) = names(peer);
         entries.push(Entry {
             loan: owner.loan_id(peer),
             wanted_by: owner.debtor_wanted_by(peer),
-            ..Entry::new(EntryKind::Caches, node, node_id, amount(loan))
+            ..Entry::new(EntryKind::Caches, node, node_id, mode.clone())
         });
     }
 
@@ -458,12 +456,22 @@ fn view<T: ResourceType>(
         key: resource.key().clone(),
         entries,
         omitted,
+        omitted_caches: 0,
         fence: owner.fence().now(),
     }
 }
 
+/// Returns the amount of a loan as text.
+fn describe_loan<T: ResourceType>(owner: &Owner<T>, loan: &T::Credit) -> String {
+    // The amounts of a conflict table are derived, so only its mode names are meaningful to users.
+    match T::layout(owner.capital()) {
+        None => format!("{loan:?}"),
+        Some(_) => describe_mode::<T>(&owner.level_held(loan), owner.capital()).into_owned(),
+    }
+}
+
 /// Collects `items`. In a crowd, the first item in each mode moves to the front, so that it is
-/// among the items that are listed and queried.
+/// among the items that are listed.
 fn rare_modes_first<I, M: Eq>(items: impl Iterator<Item = I>, mode_of: impl Fn(&I) -> M) -> Vec<I> {
     let mut items = Vec::from_iter(items);
     if items.len() <= ENTRIES_RESERVED {

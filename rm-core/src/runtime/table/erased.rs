@@ -103,8 +103,11 @@ pub(in crate::runtime) trait AnyInspect {
     ) -> Vec<Summary>;
     /// Returns a consistent snapshot of the resource and all its debtors. The debtors are in the
     /// same order as their entries in the snapshot.
-    fn show(&self, key: &ResourceKey, names: &PeerNames<'_>)
-    -> Option<(ResourceView, Vec<PeerId>)>;
+    fn show(
+        &self,
+        key: &ResourceKey,
+        names: &PeerNames<'_>,
+    ) -> Option<(ResourceView, Vec<(PeerId, String)>)>;
     fn debtors(&self, key: &ResourceKey) -> Vec<PeerId>;
     /// Returns the state of the hold with `token` at this node, and the resource's debtors.
     fn check_hold(&self, key: &ResourceKey, token: u64) -> (HoldState, Vec<PeerId>);

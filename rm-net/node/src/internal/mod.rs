@@ -38,7 +38,7 @@ pub use crate::context::operator_state::{KEEPS_OBJECTS, OBJECTS_SUSPENDED, RENEW
 pub use crate::context::warning_kind::WarningKind;
 pub use crate::context::{BEFORE_RESTART, HTTP_CALLERS};
 pub use crate::server::fd_budget::{for_clients, is_short};
-pub use crate::server::queries::via::relays;
+pub use crate::server::queries::via::{is_behind, is_redundant, relays};
 
 // System helpers that `rmd` and `rmctl` share with the library so that they behave the same way.
 pub use crate::address::{is_loopback, mask_password};

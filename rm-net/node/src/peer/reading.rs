@@ -230,6 +230,7 @@ const fn is_out_of_band(body: &Body) -> bool {
             | Body::Inspected { .. }
             | Body::ListTypes { .. }
             | Body::FindRoots { .. }
+            | Body::FindWriter { .. }
             | Body::Look(_)
             | Body::Report(_)
             | Body::RenewOrphans(_)

@@ -2,39 +2,43 @@
 //! resource's debtors.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::error::LostReason;
-use rm_core::id::{Incarnation, NodeId, Order, PeerId, ResourceKey, TypeId};
+use rm_core::id::{NodeId, PeerId, ResourceKey, TypeId};
 use rm_core::inspect::{
-    Answer, EDGES_MAX, ENTRIES_MAX, ENTRIES_RESERVED, Entry, EntryKind, NodeRef, NodeRole,
-    NodeState, Query, ResourceView, StatusView, TOP_MAX, TopView,
+    Answer, Entry, EntryKind, NodeRole, NodeState, Query, ResourceView, StatusView, TOP_MAX,
+    TopView,
 };
 use rm_core::policy::Decision;
 use rm_core::runtime::{Domain, Host as _, WeakDomain};
 use rm_core::session::packet::Body;
 use rm_process::Unpoisoned as _;
 
+use self::merge::PartialAnswer;
+use self::round::Round;
 use self::via::Reporter;
 use super::Server;
 use super::access::CallerRole;
 use crate::context::BEFORE_RESTART;
+use crate::context::observations::Holders;
 use crate::error::InspectError;
 use crate::peer::Peer;
-use crate::sys::task::TaskSet;
 
+mod merge;
+mod round;
 pub(crate) mod via;
 
 const LOG_TARGET: &str = "rm_net::server::answers";
 
-/// Maximum number of debtors that are queried about one resource.
-const QUERIED_DEBTORS_MAX: usize = 64;
+/// The number of loans that show an observer that a lock has no writer.
+const SHARING_LOANS: usize = 3;
 /// Maximum number of nodes without a loan that are queried about their waiting requests.
 const QUERIED_WAITERS_MAX: usize = 64;
-/// How long to wait for a debtor's response before reporting it as unresponsive. Halved if the
-/// query came from a creditor.
+/// How long after the latest response the remaining debtors are reported as unresponsive. Halved if
+/// the query came from a creditor.
 const DEBTOR_QUERY_TIMEOUT: Duration = Duration::from_millis(400);
 /// Maximum number of concurrent queries that visit all resources. Further queries wait, and each
 /// session can have only a few waiting.
@@ -72,6 +76,35 @@ impl Server {
                 members.coordinator.kind = hidden.kind;
             }
             answer
+        });
+    }
+
+    /// Answers a creditor's [`Body::FindWriter`].
+    pub(crate) fn on_writer_query(
+        self: &Arc<Self>,
+        peer: &Arc<Peer>,
+        id: u64,
+        type_id: TypeId,
+        key: ResourceKey,
+    ) {
+        let (server, asker) = (Arc::clone(self), Arc::clone(peer));
+        self.respond(peer, id, async move {
+            let show = Query::Show {
+                type_id,
+                key: key.clone(),
+            };
+            if let Err(why) = server.check_query(&asker, &show) {
+                return Answer::NotAllowed {
+                    text: why.to_string(),
+                };
+            }
+            let Some(domain) = server.context.domain() else {
+                return Answer::Unknown;
+            };
+
+            let timeout = timeout(Some(&asker));
+            let shown = server.show_holders(&domain, type_id, &key, Holders::Writer, timeout);
+            Answer::Show(shown.await)
         });
     }
 
@@ -140,7 +173,7 @@ impl Server {
         }
     }
 
-    /// Returns the state of a resource, including what other nodes report within `timeout`.
+    /// Returns the state of a resource, including what other nodes report.
     async fn show(
         &self,
         domain: &Domain,
@@ -148,53 +181,86 @@ impl Server {
         key: &ResourceKey,
         timeout: Duration,
     ) -> Option<ResourceView> {
-        let (mut merged, debtors) = self.snapshot(domain, type_id, key)?;
+        let (view, debtors) = self.snapshot(domain, type_id, key)?;
+        let mut merged = PartialAnswer::new(view);
 
         // Both groups are asked concurrently, so that their timeouts do not add up. Waiters get less
         // time, so that a paused one cannot make this node miss the deadline of its creditor.
-        let waiters = self.waiters_to_ask(&mut merged, &debtors);
-        let mut queues = self.ask_each(&waiters, &merged.view, timeout / 2);
-        self.ask_debtors(&mut merged, &debtors, timeout).await;
+        let waiters = self.waiters_to_ask(&mut merged, &debtors.peers);
+        let namesakes = Namesakes::among(debtors.peers.iter().chain(&waiters));
+        let mut round = Round::begin(
+            &self.context,
+            &waiters,
+            &merged.view,
+            Holders::All,
+            timeout / 2,
+        );
+        let queues = async move {
+            let mut answers = Vec::new();
+            while let Some(answer) = round.next().await {
+                answers.push(answer);
+            }
+            answers
+        };
+        let holders = self.ask_debtors(&mut merged, &debtors, Holders::All, timeout);
+        let (queues, ()) = tokio::join!(queues, holders);
 
-        let all = [debtors, waiters].concat();
-        while let Some(Ok((peer, answer))) = queues.join_next().await {
+        for (index, answer) in queues {
+            let peer = &waiters[index];
             match answer {
                 Ok(Answer::Show(Some(mut theirs))) => {
                     // A hold would be newer than the snapshot, and would look like a second holder.
                     theirs.entries.retain(|it| it.kind == EntryKind::Waits);
-                    merged.add(reporter(&peer, &all), theirs);
+                    merged.add(namesakes.reporter(peer), theirs);
                 }
                 Ok(Answer::Show(None)) => {}
-                _ => merged.omit(usize::from(is_relay(&merged.view, &peer))),
+                _ => merged.omit(usize::from(is_relay(&merged.view, peer))),
             }
         }
         Some(merged.finish())
     }
 
-    /// Like [`show`](Self::show), but asks only the nodes that may hold the resource.
+    /// Like [`show`](Self::show), but asks only the nodes that may be among the `holders`.
     pub(super) async fn show_holders(
         &self,
         domain: &Domain,
         type_id: TypeId,
         key: &ResourceKey,
+        holders: Holders,
+        timeout: Duration,
     ) -> Option<ResourceView> {
-        let (mut merged, debtors) = self.snapshot(domain, type_id, key)?;
-        self.ask_debtors(&mut merged, &debtors, DEBTOR_QUERY_TIMEOUT)
+        let (mut view, debtors) = self.snapshot(domain, type_id, key)?;
+
+        // A writer would have all the credit. A loan without a session may belong to the writer.
+        if holders == Holders::Writer && debtors.peers.len() >= SHARING_LOANS {
+            view.entries
+                .retain(|entry| entry.kind == EntryKind::Caches && entry.node != BEFORE_RESTART);
+            view.entries.truncate(SHARING_LOANS);
+            view.entries
+                .iter_mut()
+                .for_each(|loan| loan.lease_left = None);
+            view.omitted = 0;
+            return Some(view);
+        }
+
+        let mut merged = PartialAnswer::new(view);
+        self.ask_debtors(&mut merged, &debtors, holders, timeout)
             .await;
         Some(merged.finish())
     }
 
-    /// Returns this node's own record of a resource, and the sessions of its debtors.
+    /// Returns this node's own record of a resource, and the debtors that have a session. The
+    /// caller must ask those debtors, because their loans do not count as omitted.
     fn snapshot(
         &self,
         domain: &Domain,
         type_id: TypeId,
         key: &ResourceKey,
-    ) -> Option<(PartialAnswer, Vec<Arc<Peer>>)> {
-        let (mut view, debtors) = domain.show(type_id, key, &|id| self.name_of(id))?;
+    ) -> Option<(ResourceView, Debtors)> {
+        let (mut view, loans) = domain.show(type_id, key, &|id| self.name_of(id))?;
         self.label_unclaimed(&mut view);
-        let debtors = self.add_session_details(&mut view, &debtors);
-        Some((PartialAnswer::new(view), debtors))
+        let debtors = self.add_session_details(&mut view, loans);
+        Some((view, debtors))
     }
 
     /// Returns the nodes that wait for a resource without having a loan. Such a node may forward
@@ -260,64 +326,46 @@ impl Server {
         }
     }
 
-    /// Adds the holders and requests that a resource's debtors report. A debtor that was not
-    /// queried, or that refuses the query, counts as omitted.
+    /// Adds the holders and requests that a resource's debtors report. A debtor that refuses the
+    /// query counts as omitted.
     async fn ask_debtors(
         &self,
         merged: &mut PartialAnswer,
-        debtors: &[Arc<Peer>],
+        debtors: &Debtors,
+        holders: Holders,
         timeout: Duration,
     ) {
-        let asked = &debtors[..debtors.len().min(QUERIED_DEBTORS_MAX)];
-        let mut unanswered = debtors.len();
-        let mut answers = self.ask_each(asked, &merged.view, timeout);
-        while let Some(Ok((peer, answer))) = answers.join_next().await {
-            unanswered -= 1;
+        let namesakes = Namesakes::among(&debtors.peers);
+        let mut round = Round::begin(
+            &self.context,
+            &debtors.peers,
+            &merged.view,
+            holders,
+            timeout,
+        );
+        while let Some((index, answer)) = round.next().await {
+            let peer = &debtors.peers[index];
             match answer {
-                Ok(Answer::Show(Some(theirs))) => merged.add(reporter(&peer, debtors), theirs),
-                Ok(Answer::Show(None)) => {}
+                Ok(Answer::Show(theirs)) => merged.add_debtor(namesakes.reporter(peer), theirs),
                 // The debtor responded but withheld the information.
                 Ok(_) | Err(InspectError::NotAllowed { .. }) => merged.omit(1),
                 Err(_) => {
                     // A connected debtor may just be busy and may still renew its lease.
                     let left = (!peer.is_connected()).then(|| self.valid_for(peer.id));
-                    merged.add_unresponsive(&peer.name, peer.incarnation, left);
+                    let mode = &debtors.modes[index];
+                    merged.add_unresponsive(&peer.name, peer.incarnation, mode, left);
                 }
             }
         }
-
-        // This includes the queries that a stopping runtime has canceled.
-        merged.omit(unanswered);
-    }
-
-    /// Sends a `Show` query for the resource of `view` to each of `peers`.
-    fn ask_each(
-        &self,
-        peers: &[Arc<Peer>],
-        view: &ResourceView,
-        timeout: Duration,
-    ) -> TaskSet<(Arc<Peer>, Result<Answer, InspectError>)> {
-        let mut answers = TaskSet::default();
-        for peer in peers {
-            let (context, peer) = (Arc::clone(&self.context), Arc::clone(peer));
-            let query = Query::Show {
-                type_id: view.type_id,
-                key: view.key.clone(),
-            };
-            answers.spawn(async move {
-                let asked = context
-                    .queries
-                    .ask(&context.executor, &peer, query, timeout);
-                let answer = asked.await;
-                (peer, answer)
-            });
-        }
-        answers
     }
 
     /// Adds each node's incarnation, and the remaining lease time of disconnected debtors. Returns
-    /// the sessions of the debtors, and reports each debtor without one as unresponsive.
-    fn add_session_details(&self, view: &mut ResourceView, debtors: &[PeerId]) -> Vec<Arc<Peer>> {
+    /// the debtors that have a session, and reports each other debtor as unresponsive.
+    fn add_session_details(
+        &self,
+        view: &mut ResourceView,
+        loans: Vec<(PeerId, String)>,
+    ) -> Debtors {
         for entry in &mut view.entries {
             if entry.kind == EntryKind::Holds {
                 entry.attribute_to(self.context.incarnation);
@@ -325,27 +373,36 @@ impl Server {
         }
 
         // Both lists come from the same snapshot of the resource's ledger and are in the same
-        // order. The snapshot counts the debtors that it does not list as omitted.
-        let sessions = Vec::from_iter(debtors.iter().map(|&id| self.context.peers.get(id)));
+        // order. The snapshot counts the loans that it does not list as omitted.
         let is_cache = |entry: &&mut Entry| entry.kind == EntryKind::Caches;
-        let caches = view.entries.iter_mut().filter(is_cache);
-        let mut unclaimed = Vec::new();
-        for ((entry, &id), peer) in caches.zip(debtors).zip(&sessions) {
-            if peer.as_ref().is_none_or(|peer| !peer.is_connected()) {
-                entry.lease_left = Some(self.valid_for(id));
+        let mut listed = view.entries.iter_mut().filter(is_cache);
+        let (mut debtors, mut unclaimed) = (Debtors::default(), Vec::new());
+        for (id, mode) in loans {
+            let peer = self.context.peers.get(id);
+            if let Some(entry) = listed.next() {
+                if peer.as_ref().is_none_or(|peer| !peer.is_connected()) {
+                    entry.lease_left = Some(self.valid_for(id));
+                }
+                match &peer {
+                    Some(peer) => entry.attribute_to(peer.incarnation),
+                    // The debtor has not claimed its loan since a restart or a handover.
+                    None => unclaimed.push(Entry {
+                        kind: EntryKind::Silent,
+                        ..entry.clone()
+                    }),
+                }
+            } else if peer.is_some() {
+                view.omitted -= 1;
             }
-            match peer {
-                Some(peer) => entry.attribute_to(peer.incarnation),
-                // The debtor has not claimed its loan since a restart or a handover.
-                None => unclaimed.push(Entry {
-                    kind: EntryKind::Silent,
-                    ..entry.clone()
-                }),
+
+            if let Some(peer) = peer {
+                debtors.peers.push(peer);
+                debtors.modes.push(mode);
             }
         }
 
         view.entries.extend(unclaimed);
-        sessions.into_iter().flatten().collect()
+        debtors
     }
 
     pub(crate) fn status(&self, domain: &Domain) -> StatusView {
@@ -392,9 +449,8 @@ const fn is_long(query: &Query) -> bool {
 /// Returns how long debtors have to respond.
 ///
 /// For a query from a creditor, debtors get half the time, so that one unresponsive debtor does not
-/// make this node miss its own deadline. In a chain of two relays, both use the same halved
-/// timeout, so an unresponsive debtor may cause the lower relay to be reported as unresponsive.
-fn timeout(asker: Option<&Peer>) -> Duration {
+/// make this node miss its own deadline.
+pub(super) fn timeout(asker: Option<&Peer>) -> Duration {
     match asker {
         Some(asker) if !asker.is_creditor() => DEBTOR_QUERY_TIMEOUT / 2,
         _ => DEBTOR_QUERY_TIMEOUT,
@@ -420,166 +476,32 @@ fn is_relay(view: &ResourceView, peer: &Peer) -> bool {
     view.entries.iter().any(|entry| entry.via == peer.name)
 }
 
-/// Identifies `peer`, which is one of `all`, in the entries that it reports.
-fn reporter<'a>(peer: &'a Peer, all: &[Arc<Peer>]) -> Reporter<'a> {
-    Reporter {
-        name: &peer.name,
-        incarnation: peer.incarnation,
-        has_namesake: all.iter().filter(|other| other.name == peer.name).count() > 1,
-    }
+/// The debtors of a resource that have a session.
+#[derive(Default)]
+struct Debtors {
+    peers: Vec<Arc<Peer>>,
+    /// The mode of each debtor's loan.
+    modes: Vec<String>,
 }
 
-/// The information about a resource that is collected while its debtors respond.
-///
-/// **Bound.** At most twice [`ENTRIES_MAX`] entries are kept, regardless of what the debtors send.
-#[derive(Debug)]
-struct PartialAnswer {
-    view: ResourceView,
-    /// The index in `view.entries` of each waiting request.
-    waits: HashMap<Order, usize>,
-    /// The number of entries that this node's own record omits. Other nodes may report or omit the
-    /// same requests, so this number is not added to theirs.
-    own_omitted: u32,
-}
+/// The names that several of the queried nodes have.
+struct Namesakes<'a>(HashSet<&'a str>);
 
-impl PartialAnswer {
-    fn new(mut view: ResourceView) -> Self {
-        let mut merged = Self {
-            own_omitted: std::mem::take(&mut view.omitted),
-            view,
-            waits: HashMap::new(),
-        };
-        merged.index_waits();
-        merged
+impl<'a> Namesakes<'a> {
+    fn among(peers: impl IntoIterator<Item = &'a Arc<Peer>>) -> Self {
+        let mut seen = HashSet::new();
+        let names = peers.into_iter().map(|peer| &*peer.name);
+        Self(names.filter(|name| !seen.insert(*name)).collect())
     }
 
-    /// Increases the count of omitted entries by the given number.
-    fn omit(&mut self, count: usize) {
-        let count = u32::try_from(count).unwrap_or(u32::MAX);
-        self.view.omitted = self.view.omitted.saturating_add(count);
-    }
-
-    /// Adds the holders and requests that a debtor reports for itself and its own debtors.
-    fn add(&mut self, debtor: Reporter<'_>, theirs: ResourceView) {
-        self.view.omitted = self.view.omitted.saturating_add(theirs.omitted);
-        for mut entry in theirs.entries {
-            if entry.kind == EntryKind::Holds && entry.via.is_empty() {
-                entry.attribute_to(debtor.incarnation);
-            }
-
-            let known = match (entry.kind, entry.order) {
-                (EntryKind::Waits, Some(order)) => self.waits.get(&order),
-                _ => None,
-            };
-            if let Some(&index) = known {
-                // The same request is also queued at the debtor, where it may be waiting behind
-                // other requests that only the debtor knows about. Merge those in.
-                let known = &mut self.view.entries[index];
-                if debtor.has_namesake {
-                    known.via = debtor.path_of(&entry);
-                }
-                let blockers = entry.behind.into_iter().take(EDGES_MAX);
-                let blockers = blockers.filter(|order| !known.behind.contains(order));
-                let blockers: Vec<_> = blockers
-                    .take(EDGES_MAX.saturating_sub(known.behind.len()))
-                    .collect();
-                known.behind.extend(blockers);
-                continue;
-            }
-
-            self.push(Entry {
-                via: debtor.path_of(&entry),
-                ..entry
-            });
+    /// Identifies `peer` in the entries that it reports.
+    fn reporter<'p>(&self, peer: &'p Peer) -> Reporter<'p> {
+        Reporter {
+            name: &peer.name,
+            incarnation: peer.incarnation,
+            has_namesake: self.0.contains(&*peer.name),
         }
     }
-
-    /// Records that a debtor did not respond in time.
-    fn add_unresponsive(
-        &mut self,
-        debtor: &str,
-        incarnation: Incarnation,
-        lease_left: Option<Duration>,
-    ) {
-        let node = NodeRef::new(debtor, Some(incarnation.boot));
-        let is_debtor_cache =
-            |entry: &&Entry| entry.kind == EntryKind::Caches && entry.owner().is(node);
-        let cache = self.view.entries.iter().find(is_debtor_cache).cloned();
-        let mut entry = cache.unwrap_or_else(|| {
-            let id = NodeId::of_name(debtor.as_bytes());
-            Entry::new(EntryKind::Caches, debtor.into(), id, String::new())
-        });
-
-        entry.attribute_to(incarnation);
-        self.push(Entry {
-            kind: EntryKind::Silent,
-            lease_left,
-            ..entry
-        });
-    }
-
-    fn push(&mut self, entry: Entry) {
-        if let (EntryKind::Waits, Some(order)) = (entry.kind, entry.order) {
-            self.waits.insert(order, self.view.entries.len());
-        }
-        self.view.entries.push(entry);
-        if self.view.entries.len() >= 2 * ENTRIES_MAX {
-            self.trim();
-            self.index_waits();
-        }
-    }
-
-    fn index_waits(&mut self) {
-        let waits = self.view.entries.iter().enumerate();
-        let waits = waits.filter(|(_, entry)| entry.kind == EntryKind::Waits);
-        self.waits = waits
-            .filter_map(|(index, entry)| Some((entry.order?, index)))
-            .collect();
-    }
-
-    /// Drops excess entries, least informative first, so that blockers and the oldest requests are
-    /// kept as long as possible.
-    fn trim(&mut self) {
-        self.view.entries.sort_by_key(|entry| match entry.kind {
-            EntryKind::Holds => (0, None),
-            EntryKind::Silent => (1, None),
-            EntryKind::Caches if !entry.wanted_by.is_empty() => (2, None),
-            EntryKind::Waits => (3, entry.order),
-            EntryKind::Caches => (4, None),
-        });
-
-        let excess = self.view.entries.len().saturating_sub(ENTRIES_MAX);
-        self.omit(excess);
-        let reserved = reserved_entries(&self.view.entries);
-        let others = (0..self.view.entries.len()).filter(|index| !reserved.contains(index));
-        for index in others.rev().take(excess) {
-            self.view.entries.remove(index);
-        }
-    }
-
-    fn finish(mut self) -> ResourceView {
-        self.trim();
-        self.view.omitted = self.view.omitted.max(self.own_omitted);
-        self.view
-    }
-}
-
-/// Returns the indexes of the sorted `entries` that no crowd may displace: the oldest requests, and
-/// for each other kind the first entry in each mode. Only this node's own loans count, because they
-/// limit the modes of all holders below.
-fn reserved_entries(entries: &[Entry]) -> BTreeSet<usize> {
-    let of_kind = |kind| (0..entries.len()).filter(move |&index| entries[index].kind == kind);
-    let mut reserved = BTreeSet::from_iter(of_kind(EntryKind::Waits).take(ENTRIES_RESERVED));
-
-    for kind in [EntryKind::Holds, EntryKind::Silent, EntryKind::Caches] {
-        let mut modes = BTreeSet::new();
-        let firsts = of_kind(kind).filter(|&index| {
-            let entry = &entries[index];
-            (kind != EntryKind::Caches || entry.via.is_empty()) && modes.insert(&entry.mode)
-        });
-        reserved.extend(firsts.take(ENTRIES_RESERVED));
-    }
-    reserved
 }
 
 pub(crate) fn totals_by_name(totals: &rm_core::runtime::Totals) -> Vec<(String, u64)> {
@@ -606,109 +528,4 @@ pub(crate) fn totals_by_name(totals: &rm_core::runtime::Totals) -> Vec<(String, 
     .map(|(name, value)| (name.to_owned(), value))
     .chain(losses)
     .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use rm_core::id::{Class, Stamp};
-
-    use super::*;
-
-    fn view(entries: Vec<Entry>) -> ResourceView {
-        ResourceView {
-            type_id: TypeId(1),
-            type_name: "rw-lock".into(),
-            key: ResourceKey::new(b"x").expect("a name"),
-            entries,
-            omitted: 0,
-            fence: 0,
-        }
-    }
-
-    fn entry(kind: EntryKind, node: &str) -> Entry {
-        Entry::new(kind, node.into(), NodeId(0), String::new())
-    }
-
-    fn reporter(name: &str) -> Reporter<'_> {
-        Reporter {
-            name,
-            incarnation: Incarnation::default(),
-            has_namesake: false,
-        }
-    }
-
-    fn wait(number: u64) -> Entry {
-        Entry {
-            order: Some(Order {
-                class: Class::New,
-                stamp: Stamp(number),
-                party: Incarnation::default(),
-                seq: number,
-            }),
-            ..entry(EntryKind::Waits, "w")
-        }
-    }
-
-    #[test]
-    fn holder_is_reported_and_excess_entries_are_counted() {
-        let waits = (0..ENTRIES_MAX as u64).map(wait).collect();
-        let caches = vec![entry(EntryKind::Caches, "c"); ENTRIES_MAX];
-        for crowd in [waits, caches] {
-            let mut merged = PartialAnswer::new(view(crowd));
-            merged.add(reporter("a"), view(vec![entry(EntryKind::Holds, "a")]));
-            let answer = merged.finish();
-            assert_eq!(answer.entries.len(), ENTRIES_MAX);
-            assert_eq!(answer.entries[0].kind, EntryKind::Holds);
-            assert_eq!(answer.omitted, 1);
-        }
-    }
-
-    #[test]
-    fn debtor_entries_are_trimmed_incrementally_and_counted_once() {
-        let mut merged = PartialAnswer::new(view(vec![wait(0)]));
-        for debtor in 0..64 {
-            let theirs = (0..256).map(|number| wait(debtor * 256 + number));
-            merged.add(reporter("hostile"), view(theirs.collect()));
-            assert!(merged.view.entries.len() < 2 * ENTRIES_MAX);
-        }
-        let answer = merged.finish();
-        assert_eq!(answer.entries.len(), ENTRIES_MAX);
-        assert_eq!(answer.omitted, 64 * 256 - ENTRIES_MAX as u32);
-    }
-
-    #[test]
-    fn oldest_request_is_kept_even_if_it_is_reported_last() {
-        let newer = (1..=ENTRIES_MAX as u64).map(wait).collect();
-        let mut merged = PartialAnswer::new(view(newer));
-        merged.add(reporter("a"), view(vec![wait(0)]));
-        assert_eq!(merged.finish().entries[0].order, wait(0).order);
-    }
-
-    #[test]
-    fn requests_that_a_relay_has_forwarded_are_omitted_only_once() {
-        let crowd = || ResourceView {
-            omitted: 1_000,
-            ..view((0..ENTRIES_MAX as u64).map(wait).collect())
-        };
-        let mut merged = PartialAnswer::new(crowd());
-        merged.add(reporter("a"), crowd());
-        assert_eq!(merged.finish().omitted, 1_000);
-    }
-
-    #[test]
-    fn omitted_entries_and_unresponsive_debtors_are_reported() {
-        let mut theirs = view(Vec::new());
-        theirs.omitted = u32::MAX;
-        let mut merged = PartialAnswer::new(view(Vec::new()));
-        merged.omit(1);
-        merged.add(reporter("a"), theirs);
-        merged.add_unresponsive("b", Incarnation::default(), None);
-        let answer = merged.finish();
-        assert_eq!(answer.omitted, u32::MAX);
-        assert_eq!(
-            (answer.entries[0].kind, &*answer.entries[0].node),
-            (EntryKind::Silent, "b")
-        );
-        assert_eq!(answer.entries[0].lease_left, None);
-    }
 }

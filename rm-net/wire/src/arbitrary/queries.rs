@@ -62,6 +62,7 @@ fn view() -> impl Strategy<Value = ResourceView> {
             key,
             entries,
             omitted,
+            omitted_caches: omitted / 3,
             fence,
         },
     )
@@ -168,6 +169,14 @@ pub(super) fn about_types() -> impl Strategy<Value = Body> {
     prop_oneof![
         any::<u64>().prop_map(|id| Body::ListTypes { id }),
         any::<u64>().prop_map(|id| Body::FindRoots { id }),
+        (any::<(u64, u32, bool)>(), key()).prop_map(|((id, type_id, is_for_root), key)| {
+            Body::FindWriter {
+                id,
+                type_id: TypeId(type_id),
+                key,
+                is_for_root,
+            }
+        }),
         (any::<u64>(), vec(one, 0..3)).prop_map(|(id, types)| Body::Types { id, types }),
     ]
 }

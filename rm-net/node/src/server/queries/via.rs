@@ -3,7 +3,7 @@
 //! If two debtors of a resource have the same name, each appears as `NAME#INCARNATION`.
 
 use rm_core::id::{Boot, Incarnation, NAME_BYTES_MAX};
-use rm_core::inspect::{Entry, NodeRef};
+use rm_core::inspect::{Entry, EntryKind, NodeRef};
 
 const SEPARATOR: &str = " > ";
 /// The number of hexadecimal digits in an incarnation.
@@ -51,4 +51,24 @@ pub fn relays(via: &str) -> impl Iterator<Item = (&str, Option<Boot>)> {
                 tagged.and_then(|(name, tag)| Some((name, u64::from_str_radix(tag, 16).ok()?)));
             parsed.map_or((relay, None), |(name, boot)| (name, Some(Boot(boot))))
         })
+}
+
+/// Returns `true` if `entry` was reported through the relay that `debtor` describes.
+#[must_use]
+pub fn is_behind(entry: &Entry, debtor: &Entry) -> bool {
+    // Comparing the text first is cheaper than parsing the path.
+    let first = || relays(&entry.via).next();
+    entry.via.starts_with(&debtor.node)
+        && first().is_some_and(|(name, boot)| NodeRef::new(name, boot).is(debtor.owner()))
+}
+
+/// Returns `true` if `entry` only shows that a node has credit, and another entry gives details on
+/// how that credit is used.
+#[must_use]
+pub fn is_redundant(entry: &Entry, all: &[Entry]) -> bool {
+    let is_better = |other: &Entry| {
+        let is_same = other.kind != EntryKind::Caches && other.owner().is(entry.owner());
+        other.kind != EntryKind::Waits && (is_same || is_behind(other, entry))
+    };
+    entry.kind == EntryKind::Caches && all.iter().any(is_better)
 }
