@@ -29,21 +29,31 @@ fn granted<T, E>(request: &mut Pin<Box<impl Future<Output = Result<T, E>>>>) -> 
 
 #[test]
 fn thousands_of_readers_send_few_wants() {
-    let net = Net::chain(2);
+    let net = Net::realistic(&[0], 0);
     let lock = net.lock(1, "hot");
     let mut readers: Vec<_> = (0..5_000).map(|_| start(lock.read())).collect();
-    assert_eq!(net.sent().0, 64);
+    assert_eq!(net.sent().0, 2);
     readers.reverse();
 }
 
 #[test]
-fn canceling_the_oldest_of_many_readers_sends_three_messages() {
-    let net = Net::chain(2);
+fn canceling_the_oldest_of_many_readers_sends_two_messages() {
+    let net = Net::realistic(&[0], 0);
     let lock = net.lock(1, "hot");
     let mut readers: Vec<_> = (0..300).map(|_| start(lock.read())).collect();
     let before = net.sent().0;
     readers.drain(..200);
-    assert_eq!(net.sent().0 - before, 3 * 200);
+    assert_eq!(net.sent().0 - before, 2 * 200);
+}
+
+#[test]
+fn canceling_the_oldest_of_many_readers_sends_three_messages_under_the_exact_policy() {
+    let net = Net::chain(2);
+    let lock = net.lock(1, "hot");
+    let mut readers: Vec<_> = (0..300).map(|_| start(lock.read())).collect();
+    assert_eq!(net.sent().0, 64);
+    readers.drain(..200);
+    assert_eq!(net.sent().0, 64 + 3 * 200);
 }
 
 #[test]
@@ -88,12 +98,12 @@ fn writer_behind_parked_requests_blocks_newer_readers() {
 
 #[test]
 fn readers_in_distinct_groups_send_few_wants() {
-    let net = Net::chain(2);
+    let net = Net::realistic(&[0], 0);
     let lock = net.lock(1, "hot");
     let mut readers: Vec<_> = (0..500)
         .map(|it| start(lock.read().group(GroupId(it))))
         .collect();
-    assert_eq!(net.sent().0, 64);
+    assert_eq!(net.sent().0, 2);
     readers.reverse();
 }
 

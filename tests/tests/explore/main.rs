@@ -13,6 +13,7 @@
 //! explored state.
 
 mod adaptive;
+mod blocks;
 mod conversions;
 mod deadlocks;
 mod idle_recalls;

@@ -131,7 +131,7 @@ fn readers_that_miss_a_recall_overtake_the_writer_for_too_long() {
 fn reader_whose_want_is_lost_waits_too_long_for_free_credit() {
     let world = || readers_and(Clients::at(2).asking(|_| RwCredit::READ));
     world().run().expect("the reader gets a share");
-    let unheard = world().sabotage(Sabotage::LoseMessage("Want", 4));
+    let unheard = world().sabotage(Sabotage::LoseMessage("Want", 3));
     let failure = unheard.run().expect_err("the reader never gets a share");
     assert!(
         failure.what.contains("although credit is free"),

@@ -218,7 +218,13 @@ impl<T: ResourceType> World<'_, T> {
             return self.now;
         }
         let returned = self.nodes[state.node as usize].returned_at;
-        let returned = returned.filter(|&at| at >= state.asked_at);
+
+        // The request may rely on the want of an older one, whose grant has crossed the return.
+        let ahead = (self.oracle.waiting()).take_while(|(order, _)| *order < state.order);
+        let ahead = ahead.map(|(_, other)| &self.clients[other as usize]);
+        let neighbors = ahead.filter(|other| other.node == state.node);
+        let first = neighbors.fold(state.asked_at, |first, other| first.min(other.asked_at));
+        let returned = returned.filter(|&at| at >= first);
         let asks_again = returned.map(|at| at.saturating_add(self.fairness.round_trips(1)));
         let alone = self.fairness.older_over(state.node, state.order);
         let since = state.asked_at.max(alone.unwrap_or_default());
