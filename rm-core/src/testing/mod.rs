@@ -92,6 +92,12 @@ pub fn visits(f: impl FnOnce()) -> usize {
     crate::runtime::visits_during(f)
 }
 
+/// Returns the number of requests and debtors that owners examine on this thread while `f` runs.
+#[doc(hidden)]
+pub fn work(f: impl FnOnce()) -> usize {
+    crate::owner::work_during(f)
+}
+
 /// Returns the key of the resource used in explorations and simulations. A type under test must
 /// have the same total credit for every key.
 pub(crate) fn any_key() -> ResourceKey {

@@ -13,7 +13,8 @@
 use core::time::Duration;
 
 use crate::credit::{Credit as _, Level as _};
-use crate::id::Class;
+use crate::id::{Class, Note};
+use crate::message::Want;
 use crate::owner::walk::{PlannedWant, Walk};
 use crate::owner::{Owner, Waiting};
 use crate::policy::Policy;
@@ -26,7 +27,7 @@ const BLOCK_DOUBLINGS: u32 = 6;
 const PLENTY_DOUBLINGS: u32 = 8;
 
 /// Maximum number of wants that can have a block. It bounds the work for many different intervals.
-const BLOCKS_MAX: usize = 64;
+pub(in crate::owner) const BLOCKS_MAX: usize = 64;
 
 /// How much later than a queued request its want expires. The wants of the newer requests are sent
 /// when the request expires, and must reach the creditor before the old want is denied.
@@ -70,8 +71,17 @@ impl<T: ResourceType> Owner<T> {
             && !request.try_only
             && request.order.class == Class::New
             && request.requester.converted_hold().is_none()
-            // A deadlock probe sees only the requests ahead of the want that it follows.
-            && (request.note.as_ref()).is_none_or(|note| note.transaction().is_none())
+            // A writer's want must not change while the writer collects the last shares.
+            && !self.is_everything(&request.level)
+            && !is_in_transaction(request.note.as_deref())
+    }
+
+    /// Returns `true` if the block for an older want of the same amount would stand for `want`.
+    pub(in crate::owner) fn fits_into_block(&self, want: &Want<T::Level>) -> bool {
+        let is_whole = |block| want.level.only_where(&block) == want.level;
+        self.has_blocks
+            && !is_in_transaction(want.note.as_deref())
+            && self.block_for(&want.level).is_some_and(is_whole)
     }
 
     /// Returns `true` if the block of an older want makes a want for `total` unnecessary.
@@ -94,15 +104,11 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns the block for `missing`. It omits scarce components, such as the write intent.
-    pub(in crate::owner) fn block_for(
-        &self,
-        walk: &Walk<T>,
-        missing: &T::Level,
-    ) -> Option<T::Level> {
+    pub(in crate::owner) fn block_for(&self, missing: &T::Level) -> Option<T::Level> {
         let doubled = |level: &T::Level, times| {
             (0..times).fold(level.clone(), |sum, _| sum.plus(&sum, &self.capital))
         };
-        if walk.wants.len() >= BLOCKS_MAX || doubled(missing, 1) == *missing {
+        if doubled(missing, 1) == *missing {
             return None;
         }
 
@@ -110,4 +116,10 @@ impl<T: ResourceType> Owner<T> {
         let all = Self::narrowed(&T::Level::of(&self.capital), missing);
         Some(block.only_where(&all.beyond(&doubled(&block, PLENTY_DOUBLINGS))))
     }
+}
+
+/// Returns `true` for a request of a lock transaction. Such a request needs its own want, because a
+/// deadlock probe sees only the requests ahead of the want that it follows.
+fn is_in_transaction(note: Option<&Note>) -> bool {
+    note.is_some_and(|note| note.transaction().is_some())
 }

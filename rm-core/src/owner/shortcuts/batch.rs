@@ -2,7 +2,8 @@
 //!
 //! Requests for different [intervals](crate::owner::features::intervals) are independent, so a pass
 //! must visit all of them. One request can also overlap many intervals. If every input caused such
-//! a pass, a burst of inputs would take quadratic time and delay the node's lease renewals.
+//! a pass, a burst of inputs would take quadratic time and delay the node's lease renewals. The same
+//! holds for a lock's `try` requests, and for the wants at a relay, which rarely form a tail.
 //!
 //! A batched input updates the ledger immediately, but leaves the decisions to a later pass. This
 //! delays them by about the duration of one pass, and does not change the order of requests. Inputs
@@ -49,7 +50,7 @@ pub(in crate::owner) struct InputBatch {
 impl<T: ResourceType> Owner<T> {
     /// Runs `balance` for an input, unless the input can wait for a later pass.
     pub(in crate::owner) fn balance_soon(&mut self, now: Time, fx: &mut Effects<T>) {
-        if T::Credit::INTERVALS.is_none() || !self.joins_batch(now) {
+        if self.batch.is_none() || !self.joins_batch(now) {
             self.balance(now, Spare::Keep, fx);
         }
     }
@@ -75,7 +76,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns the time of the pass for the batched inputs, if there are any.
     pub(crate) fn batch_due(&self) -> Option<Time> {
-        T::Credit::INTERVALS.and_then(|_| self.batch.as_ref()?.due)
+        self.batch.as_ref()?.due
     }
 
     /// Ends the current batch at the start of a pass.
@@ -101,7 +102,9 @@ impl<T: ResourceType> Owner<T> {
 
     /// Records the work that the next pass would have to repeat.
     pub(in crate::owner) fn note_walk(&mut self, walk: &Walk<T>) {
-        if T::Credit::INTERVALS.is_some() {
+        let has_debtors = || self.debtors.has_requesters() || !self.credit.lent().is_empty();
+        let may_be_long = || walk.tries > 0 || (!self.is_root() && has_debtors());
+        if T::Credit::INTERVALS.is_some() || (may_be_long() && self.has_spare_shares()) {
             let waits = if walk.is_cut {
                 self.waiting.unparked_len()
             } else {
@@ -118,7 +121,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Records that the current pass has done at least `work` for requests that keep waiting.
     pub(in crate::owner) fn note_work(&mut self, work: usize) {
-        if T::Credit::INTERVALS.is_some() && work > UNBATCHED_MAX {
+        if work > UNBATCHED_MAX {
             let batch = self.batch.get_or_insert_default();
             batch.work = batch.work.max(work);
         }
