@@ -1,12 +1,24 @@
-//! Tests of a client with many requests for one lock.
+//! Tests of many requests for one lock.
+
+mod access;
+#[cfg(feature = "testing")]
+mod agents;
+mod blocks;
+mod transactions;
+mod tries;
+mod weights;
 
 use core::future::IntoFuture;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
+use core::time::Duration;
 
 use rm_core::id::GroupId;
+use rm_core::runtime::AcquireError;
 
 use crate::net::Net;
+
+const MS: Duration = Duration::from_millis(1);
 
 fn start<R: IntoFuture>(request: R) -> Pin<Box<R::IntoFuture>> {
     let mut request = Box::pin(request.into_future());
@@ -25,6 +37,37 @@ fn granted<T, E>(request: &mut Pin<Box<impl Future<Output = Result<T, E>>>>) -> 
         Poll::Ready(Ok(guard)) => guard,
         Poll::Ready(Err(_)) | Poll::Pending => panic!("the request is not granted"),
     }
+}
+
+/// Starts a request, a millisecond after the previous one.
+fn start_next<R: IntoFuture>(net: &Net, request: R) -> Pin<Box<R::IntoFuture>> {
+    net.network.clock.advance(MS);
+    start(request)
+}
+
+/// Completes a request that no holder blocks.
+fn get<G, R: IntoFuture<Output = Result<G, AcquireError>>>(net: &mut Net, request: R) -> G {
+    net.network.clock.advance(MS);
+    crate::net::now(net, request.into_future()).expect("the lock is free")
+}
+
+/// Lets `steps` times `step` pass, and delivers all messages and probes after each step.
+fn run(net: &mut Net, steps: u32, step: Duration) {
+    for _ in 0..steps {
+        net.deliver_probes();
+        net.advance(step);
+    }
+    net.deliver_probes();
+}
+
+/// The agent in the tree of [`behind_agent`].
+const AGENT: usize = 2;
+
+/// Creates a root, its client 1, an agent, and the given number of clients of that agent. Also
+/// returns the indexes of those clients.
+fn behind_agent(clients: usize, seed: u64) -> (Net, core::ops::Range<usize>) {
+    let creditors = [vec![0, 0], vec![AGENT; clients]].concat();
+    (Net::realistic(&creditors, seed), 3..3 + clients)
 }
 
 #[test]
@@ -63,7 +106,7 @@ fn parked_readers_precede_a_newer_writer_on_another_node() {
     let holder = root.try_write_cached().expect("the lock is free");
     let mut readers: Vec<_> = (0..300).map(|_| start(lock.read())).collect();
     readers.drain(..20);
-    net.advance(core::time::Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     let mut writer = start(root.write());
     net.settle();
     drop(holder);

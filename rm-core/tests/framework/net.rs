@@ -72,6 +72,18 @@ impl Net {
         seed: u64,
         change: impl Fn(usize, &mut DomainSettings),
     ) -> Self {
+        Self::with_domains(creditors, seed, |index, mut settings, role, network| {
+            change(index, &mut settings);
+            Domain::new(settings, role, network)
+        })
+    }
+
+    /// Like [`new`](Self::new), but `create` returns the domain for each node's index.
+    pub fn with_domains(
+        creditors: &[usize],
+        seed: u64,
+        create: impl Fn(usize, DomainSettings, Role, Arc<FakeNetwork<usize>>) -> Domain,
+    ) -> Self {
         let network = Arc::new(FakeNetwork::default());
         network.clock.set(Time::from_nanos(1));
         let node = |index: usize| {
@@ -79,8 +91,7 @@ impl Net {
             let owner = Settings::default()
                 .with_policy(Policy::Exact)
                 .with_incarnation(incarnation(index), &name);
-            let mut settings = DomainSettings::new(&name, owner);
-            change(index, &mut settings);
+            let settings = DomainSettings::new(&name, owner);
             let role = match index {
                 0 => Role::Root {
                     epoch: 1,
@@ -88,9 +99,9 @@ impl Net {
                 },
                 _ => Role::Debtor,
             };
-            let host = Arc::clone(&network) as Arc<dyn Host>;
+            let domain = create(index, settings, role, Arc::clone(&network));
             Node {
-                domain: Domain::new(settings, role, host).with_type(RwLockType::default()),
+                domain: domain.with_type(RwLockType::default()),
                 creditor: index.checked_sub(1).map(|index| creditors[index]),
                 session: None,
             }
@@ -332,7 +343,7 @@ pub fn write(net: &mut Net, node: usize, name: &str) -> u64 {
     now(net, async { lock.write().await.expect("free").fence() })
 }
 
-fn incarnation(node: usize) -> Incarnation {
+pub fn incarnation(node: usize) -> Incarnation {
     Incarnation {
         node: NodeId::of_name(format!("node-{node}").as_bytes()),
         boot: Boot(1),

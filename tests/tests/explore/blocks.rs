@@ -1,5 +1,6 @@
 //! Explorations of readers that share a want. The lock has its real number of shares.
 
+use rm_core::policy::Policy;
 use rm_core::testing::explore::{Client, Tree};
 use rm_rwlock::credit::{RwCredit, RwLockType, SHARES};
 use rm_tests::exploration::{Family, scenario, some_orders};
@@ -10,6 +11,9 @@ const LOCK: RwLockType = RwLockType::with_shares(SHARES);
 const READ: RwCredit = RwCredit::READ;
 const UPGRADABLE: RwCredit = RwCredit::UPGRADABLE;
 const WRITE: RwCredit = LOCK.write();
+
+/// The policies under which wants ask for blocks.
+const POLICIES: [Policy; 2] = [Policy::slice(4), Policy::adaptive(4)];
 
 fn holds(node: usize, mode: RwCredit) -> Client<RwCredit> {
     Client::at(node).acquire(mode).release()
@@ -42,6 +46,16 @@ fn readers_share_a_want_at_a_leaf() {
             [cancels(1, READ), reads(1), holds(2, WRITE)],
         ),
         scenario("a try", two, [reads(1), tries(1, READ), holds(2, WRITE)]),
+        scenario(
+            "a try that follows others",
+            two,
+            [
+                tries(1, READ),
+                tries(1, READ),
+                tries(1, READ),
+                holds(2, WRITE),
+            ],
+        ),
         scenario("an upgrade", two, [reads(1), reads(1), upgrades(2)]),
         scenario(
             "a wait for the intent",
@@ -65,6 +79,7 @@ fn readers_share_a_want_at_a_leaf() {
         ),
     ];
     Family::new("RW, blocks", &LOCK)
+        .policies(POLICIES)
         .orders(some_orders())
         .explore(&scenarios);
 }
@@ -97,6 +112,7 @@ fn readers_share_a_want_at_a_relay() {
         ),
     ];
     Family::new("RW, blocks, tree", &LOCK)
+        .policies(POLICIES)
         .orders(some_orders())
         .explore(&scenarios);
 }

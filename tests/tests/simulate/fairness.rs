@@ -12,7 +12,7 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 use super::{MS, POLICIES, some_seeds};
 
-const LOCK: RwLockType = RwLockType::with_shares(1 << 20);
+const LOCK: RwLockType = RwLockType::with_shares(rm_rwlock::credit::SHARES);
 
 /// The percentages of requests that are writes.
 const WRITES: [u32; 4] = [2, 10, 30, 60];

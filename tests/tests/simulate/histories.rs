@@ -11,7 +11,7 @@ use rm_types::Units;
 
 use super::MS;
 
-const LOCK: RwLockType = RwLockType::with_shares(1 << 20);
+const LOCK: RwLockType = RwLockType::with_shares(rm_rwlock::credit::SHARES);
 
 const READ: RwCredit = RwCredit::READ;
 

@@ -7,7 +7,7 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 use super::{MS, run_everywhere};
 
-const LOCK: RwLockType = RwLockType::with_shares(1 << 20);
+const LOCK: RwLockType = RwLockType::with_shares(rm_rwlock::credit::SHARES);
 
 fn ask(random: &mut Random) -> RwCredit {
     match random.below(4) {

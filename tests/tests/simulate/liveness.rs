@@ -11,7 +11,7 @@ use rm_types::{SemaphoreType, Units};
 
 use super::{MS, POLICIES, some_seeds, trees};
 
-const LOCK: RwLockType = RwLockType::with_shares(1 << 20);
+const LOCK: RwLockType = RwLockType::with_shares(rm_rwlock::credit::SHARES);
 
 /// The one-way message delay.
 const DELAY: Duration = MS;

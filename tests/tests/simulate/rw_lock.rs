@@ -7,7 +7,7 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 use super::{MS, run_everywhere, some_seeds};
 
-const LOCK: RwLockType = RwLockType::with_shares(1 << 20);
+const LOCK: RwLockType = RwLockType::with_shares(rm_rwlock::credit::SHARES);
 
 fn modes(random: &mut Random) -> RwCredit {
     match random.below(10) {
@@ -134,5 +134,33 @@ fn crowd_of_upgradable_readers_keeps_the_rules() {
                 .granted()
                 > 200
         );
+    }
+}
+
+#[test]
+fn crowds_of_tries_keep_the_rules() {
+    let mostly_reads = |random: &mut Random| match random.below(12) {
+        0 => LOCK.write(),
+        _ => RwCredit::READ,
+    };
+    for seed in some_seeds(6) {
+        let clients = Clients::everywhere()
+            .each(12)
+            .asking(mostly_reads)
+            .thinking(DurationRange::between(MS / 10, 3 * MS))
+            .holding(DurationRange::between(MS / 10, 5 * MS))
+            .trying(85)
+            .cancelling(5, DurationRange::between(MS / 10, 3 * MS));
+        let simulation = Simulation::new(&LOCK, Tree::uniform(7, 2))
+            .policy(rm_core::policy::Policy::default())
+            .delay(DurationRange::between(MS / 10, 2 * MS))
+            .clients(clients)
+            .until(60 * MS)
+            .seed(seed)
+            .replay("cargo test -p rm-tests --test simulate crowds_of_tries");
+        let report = simulation
+            .run()
+            .unwrap_or_else(|failure| panic!("{failure}"));
+        assert!(report.granted() > 0);
     }
 }
