@@ -22,6 +22,8 @@ pub(crate) fn check() -> Result<(), String> {
         rows::deployments(),
         rows::permits(),
         rows::read_write_locks(),
+        rows::readers(),
+        rows::fleets(),
         rows::byte_ranges(),
         rows::modes(),
         rows::numbers(),
@@ -73,6 +75,16 @@ mod tests {
     #[test]
     fn read_write_locks_meet_their_limits() {
         assert_eq!(check_rows(rows::read_write_locks()), Ok(()));
+    }
+
+    #[test]
+    fn queues_of_readers_meet_their_limits() {
+        assert_eq!(check_rows(rows::readers()), Ok(()));
+    }
+
+    #[test]
+    fn locks_with_many_clients_meet_their_limits() {
+        assert_eq!(check_rows(rows::fleets()), Ok(()));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! The workloads of the crowd check, with their limits.
 //!
-//! A semaphore's messages must not grow with its queue. For the other types, the limit is the count
-//! of 0.1.5, which grows in some rows. Each floor is 93% of the throughput of 0.1.5. For a
-//! semaphore's long queue with agents or timeouts, it is 93% of the throughput with increments.
+//! Messages must not grow with the queue, except for byte ranges and lock transactions. Each floor
+//! is 93% of the throughput that its row had when the row was added. For a semaphore's long queue
+//! with agents or timeouts, it is 93% of the throughput with increments.
 
 use super::workload::{Subject, Workload};
 
@@ -85,11 +85,38 @@ pub(super) fn permits() -> Vec<Row> {
 pub(super) fn read_write_locks() -> Vec<Row> {
     [
         variants("1% writes", waiting(Subject::RwLock { writes: 1 }),
-            [(1.9, 636.0), (25.0, 761.0), (3.1, 612.0), (190.7, 962.0)]),
+            [(0.6, 636.0), (0.8, 761.0), (0.8, 612.0), (0.8, 962.0)]),
         variants("25% writes", waiting(Subject::RwLock { writes: 25 }),
-            [(5.8, 104.0), (5.0, 93.0), (14.1, 114.0), (12.1, 90.0)]),
+            [(2.5, 104.0), (2.8, 93.0), (4.6, 114.0), (5.0, 90.0)]),
         variants("25% writes, timeouts", expiring(Subject::RwLock { writes: 25 }),
-            [(5.9, 597.0), (8.3, 4_582.0), (17.8, 569.0), (15.0, 4_597.0)]),
+            [(2.8, 597.0), (3.0, 4_582.0), (6.0, 569.0), (6.0, 4_597.0)]),
+    ].concat()
+}
+
+/// Returns the rows of other queues for the read-write lock.
+#[rustfmt::skip]
+pub(super) fn readers() -> Vec<Row> {
+    let readers = expiring(Subject::RwLock { writes: 0 });
+    let rare_writes = waiting(Subject::RwLock { writes: 1 });
+    [
+        variants("upgradable readers", Workload { tasks: 2, ..waiting(Subject::Upgradable) },
+            [(3.2, 48.0), (3.2, 47.0), (5.3, 47.0), (5.3, 48.0)]),
+        variants("timeouts behind a writer", Workload { tasks: 5, is_held: true, ..readers },
+            [(2.2, 531.0), (2.2, 5_324.0), (4.6, 519.0), (4.6, 5_236.0)]),
+        variants("transactions", Workload { has_transactions: true, ..rare_writes },
+            [(1.9, 636.0), (25.0, 761.0), (3.1, 612.0), (80.0, 954.0)]),
+    ].concat()
+}
+
+/// Returns the rows of a read-write lock with many clients. At 1% writes, each of 300 clients loses
+/// its cached share before it reads again, so nearly every request needs the server.
+#[rustfmt::skip]
+pub(super) fn fleets() -> Vec<Row> {
+    [
+        fleet("1% writes, 30 or 300 clients", waiting(Subject::RwLock { writes: 1 }),
+            [(1.1, 887.0), (2.7, 1_381.0), (1.2, 885.0), (2.9, 3_118.0)]),
+        fleet("25% writes, 30 or 300 clients", waiting(Subject::RwLock { writes: 25 }),
+            [(3.2, 94.0), (3.2, 93.0), (5.0, 94.0), (5.0, 95.0)]),
     ].concat()
 }
 
@@ -98,9 +125,9 @@ pub(super) fn read_write_locks() -> Vec<Row> {
 pub(super) fn byte_ranges() -> Vec<Row> {
     [
         variants("byte ranges", waiting(Subject::ByteRange),
-            [(3.1, 271.0), (6.0, 430.0), (5.8, 281.0), (16.4, 332.0)]),
+            [(3.1, 271.0), (6.0, 430.0), (5.8, 281.0), (13.0, 332.0)]),
         variants("byte ranges, timeouts", expiring(Subject::ByteRange),
-            [(2.8, 325.0), (7.3, 2_700.0), (5.9, 327.0), (19.6, 2_652.0)]),
+            [(2.8, 325.0), (6.5, 2_700.0), (5.9, 327.0), (13.0, 2_652.0)]),
     ].concat()
 }
 
@@ -108,18 +135,18 @@ pub(super) fn byte_ranges() -> Vec<Row> {
 #[rustfmt::skip]
 pub(super) fn modes() -> Vec<Row> {
     [
-        variants("path", waiting(Subject::Path),
-            [(5.9, 70.0), (5.6, 70.0), (13.8, 79.0), (13.1, 69.0)]),
-        variants("path, timeouts", expiring(Subject::Path),
-            [(8.4, 597.0), (10.8, 6_282.0), (23.4, 615.0), (37.2, 6_260.0)]),
+        variants("path", lengthened(waiting(Subject::Path)),
+            [(4.4, 71.0), (4.4, 75.0), (10.0, 75.0), (10.0, 75.0)]),
+        variants("path, timeouts", lengthened(expiring(Subject::Path)),
+            [(6.2, 591.0), (6.2, 5_613.0), (13.0, 595.0), (13.0, 5_630.0)]),
         variants("six modes", waiting(Subject::SixModes),
-            [(5.9, 79.0), (5.0, 75.0), (16.8, 78.0), (9.1, 75.0)]),
-        variants("six modes, timeouts", expiring(Subject::SixModes),
-            [(6.8, 682.0), (9.0, 6_667.0), (20.9, 664.0), (44.1, 8_290.0)]),
+            [(4.6, 79.0), (4.0, 75.0), (9.3, 78.0), (6.8, 75.0)]),
+        variants("six modes, timeouts", lengthened(expiring(Subject::SixModes)),
+            [(5.1, 676.0), (5.4, 6_593.0), (11.5, 672.0), (12.0, 6_453.0)]),
         variants("table", waiting(Subject::Table),
-            [(4.1, 59.0), (4.4, 61.0), (9.3, 57.0), (9.1, 59.0)]),
+            [(3.8, 59.0), (3.8, 61.0), (7.4, 57.0), (7.4, 59.0)]),
         variants("table, timeouts", expiring(Subject::Table),
-            [(6.1, 634.0), (8.4, 6_164.0), (21.2, 622.0), (34.1, 7_542.0)]),
+            [(4.9, 634.0), (5.1, 6_164.0), (11.0, 622.0), (12.5, 7_542.0)]),
     ].concat()
 }
 
@@ -163,14 +190,35 @@ const fn expiring(subject: Subject) -> Workload {
     }
 }
 
+/// Returns `workload` with ten times the requests. With few, the draw of modes decides the result.
+const fn lengthened(mut workload: Workload) -> Workload {
+    workload.requests *= 10;
+    workload
+}
+
 /// Returns `short` and its tenfold queue, first directly and then behind two agents.
 fn variants(name: &str, short: Workload, limits: [(f64, f64); 4]) -> Vec<Row> {
-    let relayed = Workload { agents: 2, ..short };
+    pairs(name, short, short.tenfold(), limits)
+}
+
+/// Returns the rows of 30 and of 300 clients with one task each.
+fn fleet(name: &str, base: Workload, limits: [(f64, f64); 4]) -> Vec<Row> {
+    let with = |clients| Workload {
+        clients,
+        tasks: 1,
+        requests: 600,
+        ..base
+    };
+    pairs(name, with(30), with(300), limits)
+}
+
+/// Returns the rows of `short` and `long`, first directly and then behind two agents.
+fn pairs(name: &str, short: Workload, long: Workload, limits: [(f64, f64); 4]) -> Vec<Row> {
     let workloads = [
         ("short", short),
-        ("long", short.tenfold()),
-        ("short, agents", relayed),
-        ("long, agents", relayed.tenfold()),
+        ("long", long),
+        ("short, agents", Workload { agents: 2, ..short }),
+        ("long, agents", Workload { agents: 2, ..long }),
     ];
 
     let row =

@@ -7,8 +7,9 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rm_core::credit::Level as _;
 use rm_core::effect::{Effect, Effects};
-use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, Stamp, Token};
+use rm_core::id::{Class, Incarnation, LoanId, Note, Order, PeerId, Stamp, Token};
 use rm_core::message::Message;
 use rm_core::owner::{Owner, Request, Settings};
 use rm_core::resource::ResourceType;
@@ -66,7 +67,15 @@ impl<'a, T: ResourceType> Simulation<'a, T> {
         let settings = Settings::default().with_answer_limit(Duration::from_millis(500));
         let settings = Arc::new(settings);
         let first_loan = LoanId::default();
-        let root = Owner::root(Arc::clone(&settings), capital.clone(), 1, 0, first_loan);
+        let mut root = Owner::root(Arc::clone(&settings), capital.clone(), 1, 0, first_loan);
+        if workload.is_held {
+            let token = Token {
+                index: 0,
+                generation: 0,
+            };
+            let fence = root.take(Time::ZERO, token, &T::Level::of(capital), None);
+            fence.expect("the resource is free");
+        }
 
         let (clients, agents) = (workload.clients, workload.agents);
         let debtors = (1..=clients + agents).map(|node| {
@@ -175,6 +184,9 @@ impl<'a, T: ResourceType> Simulation<'a, T> {
         let mut request = Request::new(token, order, (self.choose)(draw));
         request.try_only = (draw >> 12) % 100 < self.workload.tries;
         request.deadline = timeout.map(|timeout| now.after(timeout));
+        if self.workload.has_transactions {
+            request.note = Some(Note::new("", "", "").part_of(order));
+        }
         request
     }
 

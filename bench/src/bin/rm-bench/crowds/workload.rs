@@ -34,6 +34,8 @@ pub(super) enum Subject {
     RwLock {
         writes: u64,
     },
+    /// Every request is an upgradable reader of a read-write lock.
+    Upgradable,
     /// A request covers two of 17 blocks, and every fourth one writes.
     ByteRange,
     /// All modes are equally likely.
@@ -66,6 +68,10 @@ pub(super) struct Workload {
     pub(super) timeout: Option<u64>,
     /// The percentage of `try` requests.
     pub(super) tries: u64,
+    /// Whether a task of the server holds the whole resource throughout.
+    pub(super) is_held: bool,
+    /// Whether each request belongs to its own lock transaction.
+    pub(super) has_transactions: bool,
     /// The number of requests to count.
     pub(super) requests: u64,
 }
@@ -83,6 +89,8 @@ impl Workload {
             delay: 100,
             timeout: None,
             tries: 0,
+            is_held: false,
+            has_transactions: false,
             requests: 300,
         }
     }
@@ -105,6 +113,9 @@ impl Workload {
                 let is_write = draw % 100 < writes;
                 if is_write { *all } else { RwCredit::READ }
             }),
+            Subject::Upgradable => {
+                self.run_type(&RwLockType::default(), &|_, _| RwCredit::UPGRADABLE)
+            }
             Subject::ByteRange => self.run_type(&ByteRangeType::default(), &|draw, _| {
                 let blocks = draw % 16..draw % 16 + 2;
                 match (draw >> 4) % 4 {
