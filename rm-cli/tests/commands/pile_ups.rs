@@ -76,6 +76,22 @@ fn why_counts_the_queue_of_an_agent_without_a_loan() {
 }
 
 #[test]
+fn why_counts_the_readers_that_share_a_want_in_each_of_many_clients() {
+    let site = Site::start();
+    let _holder = hold(&site.agents[0], "backup", "x");
+    let address = &site.agents[1].address;
+    let clients =
+        Vec::from_iter((0..70).map(|number| site.client(address, &format!("job/{number}"))));
+    for client in clients.iter().cycle().take(210) {
+        let request = client.rw_lock("x").read_owned();
+        site.runtime.spawn(request.into_future());
+    }
+
+    let is_whole = |told: &Value| told["waiting"] == 210;
+    site.server.until_object(&["--json", "why", "x"], is_whole);
+}
+
+#[test]
 fn why_fits_on_one_screen_with_hundreds_of_waiters() {
     let site = Site::start();
     let _holder = hold(&site.agents[0], "backup", "x");

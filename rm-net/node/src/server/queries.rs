@@ -35,8 +35,6 @@ const LOG_TARGET: &str = "rm_net::server::answers";
 
 /// The number of loans that show an observer that a lock has no writer.
 const SHARING_LOANS: usize = 3;
-/// Maximum number of nodes without a loan that are queried about their waiting requests.
-const QUERIED_WAITERS_MAX: usize = 64;
 /// How long after the latest response the remaining debtors are reported as unresponsive. Halved if
 /// the query came from a creditor.
 const DEBTOR_QUERY_TIMEOUT: Duration = Duration::from_millis(400);
@@ -186,7 +184,7 @@ impl Server {
 
         // Both groups are asked concurrently, so that their timeouts do not add up. Waiters get less
         // time, so that a paused one cannot make this node miss the deadline of its creditor.
-        let waiters = self.waiters_to_ask(&mut merged, &debtors.peers);
+        let waiters = self.waiters_to_ask(&merged.view, &debtors.peers);
         let namesakes = Namesakes::among(debtors.peers.iter().chain(&waiters));
         let mut round = Round::begin(
             &self.context,
@@ -266,9 +264,9 @@ impl Server {
     /// Returns the nodes that wait for a resource without having a loan. Such a node may forward
     /// only its oldest request, so only that node knows the rest of its queue.
     ///
-    /// In a crowd, only relays are asked. A relay that is not asked counts as omitted.
-    fn waiters_to_ask(&self, merged: &mut PartialAnswer, debtors: &[Arc<Peer>]) -> Vec<Arc<Peer>> {
-        let entries = merged.view.entries.iter();
+    /// Only the nodes in `view` are returned, and it has at most [`ENTRIES_MAX`] entries.
+    fn waiters_to_ask(&self, view: &ResourceView, debtors: &[Arc<Peer>]) -> Vec<Arc<Peer>> {
+        let entries = view.entries.iter();
         let waits = entries.filter(|entry| entry.kind == EntryKind::Waits);
         let senders = waits.map(|wait| match &*wait.via {
             "" => wait.node_id,
@@ -278,14 +276,7 @@ impl Server {
         let sessions = senders.flat_map(|node| self.context.peers.of_node(node));
         let has_no_loan = |peer: &Arc<Peer>| debtors.iter().all(|debtor| debtor.id != peer.id);
         let may_wait = |peer: &Arc<Peer>| peer.is_creditor() && has_no_loan(peer);
-        let mut waiters = Vec::from_iter(sessions.filter(may_wait));
-
-        if waiters.len() > QUERIED_WAITERS_MAX {
-            waiters.retain(|peer| is_relay(&merged.view, peer));
-            merged.omit(waiters.len().saturating_sub(QUERIED_WAITERS_MAX));
-            waiters.truncate(QUERIED_WAITERS_MAX);
-        }
-        waiters
+        Vec::from_iter(sessions.filter(may_wait))
     }
 
     /// Answers a query that needs no information from other nodes.
