@@ -26,6 +26,9 @@ const BLOCK_DOUBLINGS: u32 = 6;
 /// Number of further doublings after which a block must still be less than the capital.
 const PLENTY_DOUBLINGS: u32 = 8;
 
+/// Minimum number of waiting requests for blocks of intervals. Fewer rarely share a want.
+const INTERVAL_WAITERS_MIN: usize = 8;
+
 /// Maximum number of wants that can have a block. It bounds the work for many different intervals.
 pub(in crate::owner) const BLOCKS_MAX: usize = 64;
 
@@ -52,9 +55,8 @@ impl<T: ResourceType> Owner<T> {
     /// A request can leave a long queue without a walk, so its departure must change no want.
     #[inline]
     pub(in crate::owner) fn update_blocks(&mut self) {
-        // A few requests for intervals rarely share a want.
         let has_several = match T::Credit::INTERVALS {
-            Some(_) => self.waiting.is_long(),
+            Some(_) => self.waiting.is_long() && self.waiting.len() >= INTERVAL_WAITERS_MIN,
             None => self.waiting.len() > 1,
         };
         if self.waiting.is_empty() {

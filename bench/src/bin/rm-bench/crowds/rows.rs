@@ -138,7 +138,7 @@ pub(super) fn modes() -> Vec<Row> {
         variants("path", lengthened(waiting(Subject::Path)),
             [(4.4, 71.0), (4.4, 75.0), (10.0, 75.0), (10.0, 75.0)]),
         variants("path, timeouts", lengthened(expiring(Subject::Path)),
-            [(6.2, 591.0), (6.2, 5_613.0), (13.0, 595.0), (13.0, 5_630.0)]),
+            [(6.2, 591.0), (6.2, 5_613.0), (13.5, 595.0), (13.0, 5_630.0)]),
         variants("six modes", waiting(Subject::SixModes),
             [(4.6, 79.0), (4.0, 75.0), (9.3, 78.0), (6.8, 75.0)]),
         variants("six modes, timeouts", lengthened(expiring(Subject::SixModes)),
