@@ -99,6 +99,32 @@ fn semaphores_in_a_tree() {
     Family::new("semaphore of 3, tree", &SemaphoreType::with_units(3)).explore(&scenarios);
 }
 
+/// The explorer runs no timer, so each debtor keeps the first names of its recall.
+#[test]
+fn semaphores_with_postponed_recalls() {
+    let takes = |node, units| Client::at(node).acquire(Units(units)).release();
+    let cancels = |node| Client::at(node).acquire(Units(1)).cancel();
+    let (star, tree) = (&Tree::star(2), &tree());
+    let scenarios = [
+        scenario(
+            "a holder's node waits between two others",
+            star,
+            [takes(1, 1), takes(1, 1), takes(ROOT, 2), cancels(ROOT)],
+        ),
+        scenario(
+            "two holders and a queue",
+            star,
+            [takes(1, 1), takes(2, 1), takes(ROOT, 1), takes(ROOT, 1)],
+        ),
+        scenario(
+            "a holder below a relay",
+            tree,
+            [takes(L1, 1), takes(ROOT, 1), cancels(ROOT), takes(ROOT, 1)],
+        ),
+    ];
+    Family::new("semaphore of 2", &SemaphoreType::with_units(2)).explore(&scenarios);
+}
+
 /// The explorer checks that a `try` request is granted if the holders leave enough units.
 #[test]
 fn try_collects_units_that_no_client_holds() {

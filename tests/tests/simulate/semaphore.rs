@@ -25,6 +25,25 @@ fn weighted_requests_everywhere_keep_the_rules() {
     );
 }
 
+/// Most recalls only name other requests here, and are postponed.
+#[test]
+fn full_semaphore_with_small_requests_keeps_the_rules() {
+    run_everywhere(
+        "small_requests",
+        &SemaphoreType::with_units(UNITS / 2),
+        &Units(UNITS / 2),
+        |simulation| {
+            simulation.clients(
+                Clients::everywhere()
+                    .asking(|random| Units(1 + random.below(4) / 3))
+                    .thinking(DurationRange::between(MS / 10, MS))
+                    .holding(DurationRange::between(MS, 50 * MS))
+                    .cancelling(10, DurationRange::between(MS / 10, 30 * MS)),
+            )
+        },
+    );
+}
+
 #[test]
 fn holds_that_grow_and_shrink_keep_the_rules() {
     run_everywhere(

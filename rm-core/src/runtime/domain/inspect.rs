@@ -328,6 +328,9 @@ impl<T: ResourceType> AnyInspect for Table<T> {
         let resource = self.find(key)?;
         let now = resource.context().host.now();
 
+        // The debtors' answers name the requests in their recalls, which precede the query.
+        resource.send_renamed_recalls();
+
         let shown = resource.with_holders(|owner, guards| {
             let loans = rare_modes_first(owner.loans(), |(_, loan)| owner.level_held(loan));
             let loans = loans.into_iter();

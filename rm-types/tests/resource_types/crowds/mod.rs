@@ -5,4 +5,5 @@ mod net;
 mod notices;
 mod queues;
 mod random;
+mod renaming;
 mod timeouts;
