@@ -40,7 +40,8 @@ impl Service {
     }
 }
 
-async fn hold<G>(_guard: G, work: u64) {
+/// Keeps a guard for `work` loop iterations and one turn of the other tasks.
+pub async fn hold<G>(_guard: G, work: u64) {
     for step in 0..work {
         black_box(step);
     }
@@ -62,5 +63,17 @@ impl SharedLock for tokio::sync::RwLock<()> {
             true => hold(self.write().await, work).await,
             false => hold(self.read().await, work).await,
         }
+    }
+}
+
+impl SharedLock for rm_types::Semaphore {
+    async fn serve(&self, _is_write: bool, work: u64) {
+        hold(self.acquire(1).await.expect("granted"), work).await;
+    }
+}
+
+impl SharedLock for tokio::sync::Semaphore {
+    async fn serve(&self, _is_write: bool, work: u64) {
+        hold(self.acquire().await.expect("granted"), work).await;
     }
 }

@@ -5,6 +5,7 @@ mod conflict_tables;
 mod crowds;
 mod guards;
 mod journal_example;
+mod local_queues;
 mod many_ranges;
 mod notices;
 mod numbers;

@@ -72,7 +72,7 @@ pub(crate) enum Step {
     /// The failover simulation passes 20,000 random combinations of behaviors
     Combinations,
 
-    /// Cached reads and writes stay within their instruction limits; needs valgrind
+    /// Cached and contended requests stay within their instruction limits; needs valgrind
     Instructions,
     /// The models pass under shuttle with random schedules
     Shuttle,

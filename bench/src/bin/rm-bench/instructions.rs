@@ -19,24 +19,28 @@ pub(crate) const REPEAT: &str = "repeat";
 const SHORT: u64 = 1_000;
 const LONG: u64 = 11_000;
 
-const WORKLOADS: [Workload; 6] = [
+const WORKLOADS: [Workload; 8] = [
     Workload::Read,
     Workload::Write,
     Workload::ReadByMutex,
     Workload::Labeled,
     Workload::Upgrade,
     Workload::Contended,
+    Workload::FullSemaphore,
+    Workload::RivalModes,
 ];
 
 /// Maximum cost of our operations. Each limit is just above a count with rustc 1.95 on x86-64,
 /// tight enough to detect one extra copy of a request. Another compiler may need different limits.
-const CEILINGS: [(Workload, Cost); 6] = [
+const CEILINGS: [(Workload, Cost); 8] = [
     (Workload::Read, Cost::new(152.0, 2.0)),
     (Workload::Write, Cost::new(155.0, 2.0)),
     (Workload::ReadByMutex, Cost::new(902.0, 4.0)),
     (Workload::Labeled, Cost::new(1_402.0, 6.0)),
     (Workload::Upgrade, Cost::new(1_574.0, 6.0)),
     (Workload::Contended, Cost::new(9_360.0, 35.0)),
+    (Workload::FullSemaphore, Cost::new(15_000.0, 135.0)),
+    (Workload::RivalModes, Cost::new(20_000.0, 135.0)),
 ];
 
 /// Maximum instruction count of a conflict table's fast path, relative to the read-write lock's.

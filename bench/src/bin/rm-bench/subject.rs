@@ -6,13 +6,14 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use rm_bench::service::{Service, SharedLock};
+use rm_bench::service::{Service, SharedLock, hold};
 use rm_core::id::PeerId;
 use rm_core::owner::Settings;
 use rm_core::runtime::{Acquire, Ask, Domain, DomainSettings, Host, Observer, Role};
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
+use rm_types::{Semaphore, SemaphoreType};
 
 use crate::observer::Counts;
 use crate::workload::{Workload, repeat};
@@ -22,8 +23,8 @@ pub(crate) trait Subject: Sync {
     /// Whether the lock supports upgradable reads.
     const UPGRADES: bool = false;
 
-    /// Whether the lock implements [`contend`](Self::contend).
-    const CONTENDS: bool = false;
+    /// The workloads that [`contend`](Self::contend) supports.
+    const CONTENDS: &[Workload] = &[];
 
     async fn read(&self);
 
@@ -44,16 +45,20 @@ pub(crate) trait Subject: Sync {
         unreachable!("this lock does not support upgrades");
     }
 
-    /// Serves `count` requests of 64 tasks with 5% writes, on the current thread.
-    fn contend(&self, _count: u64) {
+    /// Serves `count` requests of 64 tasks, on the current thread.
+    fn contend(&self, _workload: Workload, _count: u64) {
         unreachable!("this lock has no contended workload");
     }
 }
 
-fn contend(lock: impl SharedLock, count: u64) {
+/// The number of permits of a semaphore.
+const PERMITS: u64 = 8;
+
+/// Serves `count` requests, of which `writes` percent write.
+fn contend(lock: impl SharedLock, writes: u64, count: u64) {
     let service = Service {
         tasks: 64,
-        writes: 5,
+        writes,
         work: 0,
     };
     let runtime = tokio::runtime::Builder::new_current_thread().build();
@@ -73,8 +78,13 @@ pub(crate) trait Lock {
 
 impl<S: Subject> Lock for S {
     fn can(&self, workload: Workload) -> bool {
-        (S::UPGRADES || workload != Workload::Upgrade)
-            && (S::CONTENDS || workload != Workload::Contended)
+        match workload {
+            Workload::Read | Workload::Write | Workload::ReadByMutex | Workload::Labeled => true,
+            Workload::Upgrade => S::UPGRADES,
+            Workload::Contended | Workload::FullSemaphore | Workload::RivalModes => {
+                S::CONTENDS.contains(&workload)
+            }
+        }
     }
 
     fn repeat(&self, workload: Workload, count: u64) {
@@ -131,10 +141,21 @@ impl Ours {
 
 impl Subject for Ours {
     const UPGRADES: bool = true;
-    const CONTENDS: bool = true;
+    const CONTENDS: &[Workload] = &[
+        Workload::Contended,
+        Workload::FullSemaphore,
+        Workload::RivalModes,
+    ];
 
-    fn contend(&self, count: u64) {
-        contend(self.0.clone(), count);
+    fn contend(&self, workload: Workload, count: u64) {
+        match workload {
+            Workload::FullSemaphore => {
+                let domain = SemaphoreType::register(standalone(None));
+                contend(Semaphore::new(&domain, "bench", PERMITS), 0, count);
+            }
+            Workload::RivalModes => contend(FromTable::new(), 50, count),
+            _ => contend(self.0.clone(), 5, count),
+        }
     }
 
     async fn read(&self) {
@@ -190,6 +211,13 @@ impl FromTable {
     }
 }
 
+impl SharedLock for FromTable {
+    async fn serve(&self, is_write: bool, work: u64) {
+        let mode = if is_write { Mode::IX } else { Mode::S };
+        hold(self.0.acquire(mode).await.expect("granted"), work).await;
+    }
+}
+
 impl Subject for FromTable {
     async fn read(&self) {
         drop(self.0.acquire(Mode::S).await.expect("granted"));
@@ -220,10 +248,15 @@ impl Subject for FromTable {
 }
 
 impl Subject for tokio::sync::RwLock<()> {
-    const CONTENDS: bool = true;
+    const CONTENDS: &[Workload] = &[Workload::Contended, Workload::FullSemaphore];
 
-    fn contend(&self, count: u64) {
-        contend(Self::new(()), count);
+    fn contend(&self, workload: Workload, count: u64) {
+        match workload {
+            Workload::FullSemaphore => {
+                contend(tokio::sync::Semaphore::new(PERMITS as usize), 0, count);
+            }
+            _ => contend(Self::new(()), 5, count),
+        }
     }
 
     async fn read(&self) {

@@ -15,16 +15,22 @@ pub(crate) enum Workload {
     Upgrade,
     /// Requests of the tasks of a [service](rm_bench::service).
     Contended,
+    /// Requests of those tasks for one of a semaphore's eight permits.
+    FullSemaphore,
+    /// Requests of those tasks for two shared modes that exclude each other.
+    RivalModes,
 }
 
 impl Workload {
-    const ALL: [(Self, &str); 6] = [
+    const ALL: [(Self, &str); 8] = [
         (Self::Read, "read"),
         (Self::Write, "write"),
         (Self::ReadByMutex, "read-by-mutex"),
         (Self::Labeled, "labeled-read"),
         (Self::Upgrade, "upgrade"),
         (Self::Contended, "contended-request"),
+        (Self::FullSemaphore, "full-semaphore"),
+        (Self::RivalModes, "rival-modes"),
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -65,7 +71,9 @@ pub(crate) async fn repeat<S: Subject>(lock: &S, workload: Workload, count: u64)
                 lock.upgrade().await;
             }
         }
-        Workload::Contended => lock.contend(count),
+        Workload::Contended | Workload::FullSemaphore | Workload::RivalModes => {
+            lock.contend(workload, count);
+        }
     }
 }
 

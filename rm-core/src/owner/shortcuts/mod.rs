@@ -5,4 +5,5 @@ mod collecting;
 pub(super) mod compact;
 pub(super) mod fast_path;
 pub(super) mod first_loan;
+pub(super) mod repeats;
 pub(super) mod tail;
