@@ -262,18 +262,19 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
             },
             Some(waiting) => match resource.poll(waiting.token, cx.waker()) {
                 Poll::Pending => None,
-                Poll::Ready((
-                    Decided {
-                        outcome,
-                        released_by,
+                Poll::Ready(Decided {
+                    outcome,
+                    released_by,
+                }) => Some(Resolution {
+                    // Only an error or the telemetry needs the clock.
+                    waited: match outcome.is_err() || waiting.telemetry.is_some() {
+                        true => resource.context().host.now().since(waiting.since),
+                        false => Duration::ZERO,
                     },
-                    now,
-                )) => Some(Resolution {
                     outcome: outcome.map(|fence| GrantedHold {
                         hold_key: HoldKey::Slot(waiting.token),
                         fence,
                     }),
-                    waited: now.since(waiting.since),
                     released_by,
                     // Clearing `waiting` also keeps `drop` from abandoning the decided request.
                     telemetry: self.waiting.take().and_then(|waiting| waiting.telemetry),

@@ -161,7 +161,9 @@ impl<T: ResourceType> Resource<T> {
         inner.asked_acquires += u64::from(!is_cached);
 
         // Applying the effects stores the outcome in the slot, if the owner has decided already.
-        self.apply(&mut transition);
+        if !inner.fx.is_empty() {
+            self.apply(&mut transition);
+        }
         let ahead = transition.inner.owner.waiting().len().saturating_sub(1);
         let started = match transition.inner.outcome(token) {
             None => Started::Waiting(token, ahead, now),
@@ -256,16 +258,28 @@ impl<T: ResourceType> Resource<T> {
         (inner, now)
     }
 
-    /// Polls for the outcome of a request, and returns it with the current time. If the request is
-    /// pending, `waker` is woken when it is decided.
-    pub(in crate::runtime) fn poll(&self, token: Token, waker: &Waker) -> Poll<(Decided, Time)> {
-        let mut transition = self.enter(ClockPrecision::Exact);
+    /// Polls for the outcome of a request. If the request is pending, `waker` is woken when it is
+    /// decided.
+    pub(in crate::runtime) fn poll(&self, token: Token, waker: &Waker) -> Poll<Decided> {
+        let mut inner = self.lock();
+        // Relaxed: the `used` flag is only a hint for the eviction sweep.
+        self.used.store(true, Ordering::Relaxed);
 
+        // Reading a grant changes no state, so it needs no transition while the lease is valid.
+        if let Some(&SlotState::Held(fence)) = inner.slots.state(token)
+            && (inner.link.as_ref()).is_none_or(|link| link.lease.is_good(self.context.host.now()))
+        {
+            let decided = Decided {
+                outcome: Ok(fence),
+                released_by: inner.slots.take_released_by(token),
+            };
+            self.unlock_granted(inner);
+            return Poll::Ready(decided);
+        }
+
+        let mut transition = self.begin(inner, ClockPrecision::Exact);
         let poll = match transition.inner.outcome(token) {
-            Some(decided) => {
-                transition.is_granted = decided.outcome.is_ok();
-                Poll::Ready((decided, transition.now))
-            }
+            Some(decided) => Poll::Ready(decided),
             None => {
                 // The future may have moved to another task since it was last polled.
                 transition.inner.slots.wait(token, waker);
