@@ -20,7 +20,8 @@ use crate::owner::walk::Walk;
 use crate::owner::{Owner, Requester, Spare, Waiting};
 use crate::resource::{Lending, ResourceType};
 
-/// Maximum number of amounts whose repeats one walk skips.
+/// Maximum number of amounts whose repeats one walk skips. A new request is compared with the same
+/// number of older ones.
 const AMOUNTS_MAX: usize = 8;
 
 /// The amounts for which a walk has left a local request waiting.
@@ -64,6 +65,21 @@ impl<T: ResourceType> Owner<T> {
             && self.debtors.is_empty()
             && self.recall.is_empty()
             && *self.credit.borrowed() == self.capital
+    }
+
+    /// Returns `true` if a walk would skip the new `request`, which therefore needs none.
+    #[inline]
+    pub(in crate::owner) fn is_repeat(&self, request: &Waiting<T::Level>) -> bool {
+        let is_repeated = |older: &Waiting<T::Level>| {
+            older.level == request.level && older.order < request.order && is_plain(older)
+        };
+
+        // A conversion that waits its turn may have to pass the request.
+        (T::HAS_MODES || self.credit.cached().is_empty())
+            && is_plain(request)
+            && self.skips_repeats(Spare::Keep)
+            && !self.waiting.has_turns()
+            && self.waiting.iter().take(AMOUNTS_MAX).any(is_repeated)
     }
 }
 
