@@ -38,9 +38,9 @@ const CEILINGS: [(Workload, Cost); 8] = [
     (Workload::ReadByMutex, Cost::new(902.0, 4.0)),
     (Workload::Labeled, Cost::new(1_402.0, 6.0)),
     (Workload::Upgrade, Cost::new(1_574.0, 6.0)),
-    (Workload::Contended, Cost::new(9_360.0, 35.0)),
-    (Workload::FullSemaphore, Cost::new(15_000.0, 135.0)),
-    (Workload::RivalModes, Cost::new(20_000.0, 135.0)),
+    (Workload::Contended, Cost::new(7_850.0, 33.0)),
+    (Workload::FullSemaphore, Cost::new(12_500.0, 38.0)),
+    (Workload::RivalModes, Cost::new(19_300.0, 41.0)),
 ];
 
 /// Maximum instruction count of a conflict table's fast path, relative to the read-write lock's.
