@@ -264,7 +264,7 @@ impl Server {
     /// Returns the nodes that wait for a resource without having a loan. Such a node may forward
     /// only its oldest request, so only that node knows the rest of its queue.
     ///
-    /// Only the nodes in `view` are returned, and it has at most [`ENTRIES_MAX`] entries.
+    /// Only the nodes in `view` are returned, and `view` has a limited number of entries.
     fn waiters_to_ask(&self, view: &ResourceView, debtors: &[Arc<Peer>]) -> Vec<Arc<Peer>> {
         let entries = view.entries.iter();
         let waits = entries.filter(|entry| entry.kind == EntryKind::Waits);
