@@ -81,13 +81,13 @@ fn why_counts_the_readers_that_share_a_want_in_each_of_many_clients() {
     let _holder = hold(&site.agents[0], "backup", "x");
     let address = &site.agents[1].address;
     let clients =
-        Vec::from_iter((0..70).map(|number| site.client(address, &format!("job/{number}"))));
-    for client in clients.iter().cycle().take(210) {
+        Vec::from_iter((0..300).map(|number| site.client(address, &format!("job/{number}"))));
+    for client in clients.iter().cycle().take(900) {
         let request = client.rw_lock("x").read_owned();
         site.runtime.spawn(request.into_future());
     }
 
-    let is_whole = |told: &Value| told["waiting"] == 210;
+    let is_whole = |told: &Value| told["waiting"] == 900;
     site.server.until_object(&["--json", "why", "x"], is_whole);
 }
 

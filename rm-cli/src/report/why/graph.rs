@@ -5,7 +5,6 @@
 //! decides which requests are granted, at the servers and at the holders' own nodes. If a node does
 //! not report an edge, the edge is omitted, never guessed.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rm_core::id::{Boot, Order, ResourceKey, TypeId};
@@ -14,8 +13,8 @@ use rm_node::internal::{BEFORE_RESTART, is_behind};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// The number of waiting nodes that a server or relay queries.
-const QUERIED_NODES_MAX: usize = 64;
+/// With this many holders and loans in an answer, its omitted entries need not be requests.
+const CROWD: usize = 64;
 /// The modes in which an ancestor covers no path below it.
 pub(super) const INTENTIONS: [&str; 2] = ["IntentRead", "IntentWrite"];
 
@@ -335,17 +334,9 @@ impl Graph {
 /// Returns the length of the queue of which `view` lists `listed` requests.
 fn queue_length(view: &ResourceView, listed: usize) -> QueueLength {
     let others = view.entries.len() - listed;
-    let omits_requests = view.entries.len() >= ENTRIES_MAX && others < QUERIED_NODES_MAX;
-
-    // A node that is not queried may have more requests than it has forwarded.
-    let mut nodes = BTreeMap::<&str, BTreeSet<&str>>::new();
-    for wait in of_kind(view, EntryKind::Waits) {
-        nodes.entry(&wait.via).or_default().insert(&wait.node);
-    }
-    let is_crowded = nodes.values().any(|nodes| nodes.len() > QUERIED_NODES_MAX);
+    let omits_requests = view.entries.len() >= ENTRIES_MAX && others < CROWD;
 
     let (omitted, precision) = match view.omitted {
-        0 if is_crowded => (0, Precision::AtLeast),
         0 => (0, Precision::Exact),
         omitted if omits_requests => (omitted, Precision::About),
         _ => (0, Precision::AtLeast),
@@ -507,15 +498,6 @@ pub(crate) mod tests {
             Graph::new(view).queue.to_string()
         };
         assert_eq!([1, 200].map(length), ["about 1255", "at least 56"]);
-    }
-
-    #[test]
-    fn queue_of_more_nodes_than_a_server_queries_has_no_exact_length() {
-        let mut view = crowd(1, QUERIED_NODES_MAX + 1);
-        for entry in &mut view.entries {
-            entry.node.clone_from(&entry.label);
-        }
-        assert_eq!(Graph::new(view).queue.to_string(), "at least 65");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Read-only diagnostic queries on a domain's resources, with results of bounded size.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Domain;
@@ -82,6 +82,14 @@ impl Domain {
     pub fn debtors(&self, type_id: TypeId, key: &ResourceKey) -> Vec<PeerId> {
         let table = self.table(type_id);
         table.map_or_else(Vec::new, |table| table.debtors(key))
+    }
+
+    /// Returns the peers whose requests wait for the resource, each once.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waiters(&self, type_id: TypeId, key: &ResourceKey) -> BTreeSet<PeerId> {
+        let table = self.table(type_id);
+        table.map_or_else(BTreeSet::new, |table| table.waiters(key))
     }
 
     /// Returns the domain-wide counts of policy decisions, lost holds, claims and recalls, without
@@ -267,6 +275,16 @@ impl<T: ResourceType> AnyInspect for Table<T> {
     fn debtors(&self, key: &ResourceKey) -> Vec<PeerId> {
         self.find(key).map_or_else(Vec::new, |resource| {
             resource.with_owner(|owner| owner.loans().map(|(peer, _)| peer).collect())
+        })
+    }
+
+    fn waiters(&self, key: &ResourceKey) -> BTreeSet<PeerId> {
+        let Some(resource) = self.find(key) else {
+            return BTreeSet::new();
+        };
+        resource.with_owner(|owner| {
+            let requests = owner.waiting().filter(is_request);
+            requests.filter_map(|request| request.debtor).collect()
         })
     }
 

@@ -109,6 +109,7 @@ pub(in crate::runtime) trait AnyInspect {
         names: &PeerNames<'_>,
     ) -> Option<(ResourceView, Vec<(PeerId, String)>)>;
     fn debtors(&self, key: &ResourceKey) -> Vec<PeerId>;
+    fn waiters(&self, key: &ResourceKey) -> BTreeSet<PeerId>;
     /// Returns the state of the hold with `token` at this node, and the resource's debtors.
     fn check_hold(&self, key: &ResourceKey, token: u64) -> (HoldState, Vec<PeerId>);
     /// Adds to `longest` the requests that are waiting on this node for resources whose name starts

@@ -184,7 +184,7 @@ impl Server {
 
         // Both groups are asked concurrently, so that their timeouts do not add up. Waiters get less
         // time, so that a paused one cannot make this node miss the deadline of its creditor.
-        let waiters = self.waiters_to_ask(&merged.view, &debtors.peers);
+        let waiters = self.waiters_to_ask(domain, &merged.view, &debtors.peers);
         let namesakes = Namesakes::among(debtors.peers.iter().chain(&waiters));
         let mut round = Round::begin(
             &self.context,
@@ -263,20 +263,19 @@ impl Server {
 
     /// Returns the nodes that wait for a resource without having a loan. Such a node may forward
     /// only its oldest request, so only that node knows the rest of its queue.
-    ///
-    /// Only the nodes in `view` are returned, and `view` has a limited number of entries.
-    fn waiters_to_ask(&self, view: &ResourceView, debtors: &[Arc<Peer>]) -> Vec<Arc<Peer>> {
-        let entries = view.entries.iter();
-        let waits = entries.filter(|entry| entry.kind == EntryKind::Waits);
-        let senders = waits.map(|wait| match &*wait.via {
-            "" => wait.node_id,
-            relay => NodeId::of_name(relay.as_bytes()),
-        });
-        let senders = BTreeSet::from_iter(senders).into_iter();
-        let sessions = senders.flat_map(|node| self.context.peers.of_node(node));
-        let has_no_loan = |peer: &Arc<Peer>| debtors.iter().all(|debtor| debtor.id != peer.id);
-        let may_wait = |peer: &Arc<Peer>| peer.is_creditor() && has_no_loan(peer);
-        Vec::from_iter(sessions.filter(may_wait))
+    fn waiters_to_ask(
+        &self,
+        domain: &Domain,
+        view: &ResourceView,
+        debtors: &[Arc<Peer>],
+    ) -> Vec<Arc<Peer>> {
+        let mut waiters = domain.waiters(view.type_id, &view.key);
+        for debtor in debtors {
+            waiters.remove(&debtor.id);
+        }
+
+        let sessions = waiters.into_iter().map(|id| self.context.peers.get(id));
+        sessions.flatten().collect()
     }
 
     /// Answers a query that needs no information from other nodes.

@@ -25,6 +25,12 @@ pub(super) struct PartialAnswer {
     /// The number of entries that this node's own record omits. Other nodes may report or omit the
     /// same requests, so this number is not added to theirs.
     own_omitted: u32,
+    /// The number of requests that this node's own record lists.
+    own_waits: usize,
+    /// The number of requests that other nodes have listed.
+    reported_waits: usize,
+    /// How often a request was dropped. One that is reported afterward counts twice.
+    dropped_waits: usize,
     /// The number of nodes that only cache the resource, whether they are listed or not.
     caches: u32,
 }
@@ -33,8 +39,11 @@ impl PartialAnswer {
     pub(super) fn new(mut view: ResourceView) -> Self {
         let mut merged = Self {
             own_omitted: std::mem::take(&mut view.omitted),
+            own_waits: listed_waits(&view),
             view,
             waits: HashMap::new(),
+            reported_waits: 0,
+            dropped_waits: 0,
             caches: 0,
         };
         merged.index_waits();
@@ -68,6 +77,7 @@ impl PartialAnswer {
     /// Adds the holders and requests that a debtor reports for itself and its own debtors.
     pub(super) fn add(&mut self, debtor: Reporter<'_>, theirs: ResourceView) {
         self.view.omitted = self.view.omitted.saturating_add(theirs.omitted);
+        self.reported_waits += listed_waits(&theirs);
         for mut entry in theirs.entries {
             if entry.kind == EntryKind::Holds && entry.via.is_empty() {
                 entry.attribute_to(debtor.incarnation);
@@ -159,19 +169,35 @@ impl PartialAnswer {
         let reserved = reserved_entries(&self.view.entries);
         let others = (0..self.view.entries.len()).filter(|index| !reserved.contains(index));
         for index in others.rev().take(excess) {
-            let dropped = self.view.entries.remove(index);
-            self.omit(usize::from(dropped.kind != EntryKind::Caches));
+            match self.view.entries.remove(index).kind {
+                EntryKind::Holds | EntryKind::Silent => self.omit(1),
+                EntryKind::Waits => self.dropped_waits += 1,
+                EntryKind::Caches => {}
+            }
         }
     }
 
     pub(super) fn finish(mut self) -> ResourceView {
         self.trim();
+        if self.dropped_waits > 0 {
+            let known = self.own_waits.max(self.reported_waits);
+            let unlisted = known.saturating_sub(listed_waits(&self.view));
+            self.omit(unlisted.clamp(1, self.dropped_waits));
+        }
+
         self.view.omitted = self.view.omitted.max(self.own_omitted);
         if self.view.entries.len() == ENTRIES_MAX {
             self.view.omitted_caches = self.caches.saturating_sub(listed_caches(&self.view));
         }
         self.view
     }
+}
+
+fn listed_waits(view: &ResourceView) -> usize {
+    let entries = view.entries.iter();
+    entries
+        .filter(|entry| entry.kind == EntryKind::Waits)
+        .count()
 }
 
 /// Returns the number of nodes that `view` lists as only caching the resource.
