@@ -263,26 +263,29 @@ impl Drop for DatabaseReader {
     }
 }
 
-/// Checks that the current access rules allow `action` on one object. Keys that store high-water
-/// marks hold no user data and are not checked.
+/// Checks that the current access rules allow `action` on one object. A high-water mark needs no
+/// allow rule, because it reveals only the name of its lock.
 fn authorize(
     server: &ObjectServerHandle,
     who: &Identity,
     action: Action,
     key: &[u8],
 ) -> Result<(), ReadFailure> {
+    let refuse = |why| {
+        let text = format!("a backup needs the right to read every object: {why}");
+        ReadFailure(Code::NotAllowed, text)
+    };
+    server.check_lock_of(who, action, key).map_err(refuse)?;
     if key.starts_with(MARK) {
         return Ok(());
     }
+
     let mut name = [server.node.as_bytes(), b":", key].concat();
     // If the server was renamed, `NODE:KEY` may exceed the length limit for names in access rules.
     name.truncate(KEY_BYTES_MAX);
     let name = ResourceKey::new(&name).map_err(abandoned)?;
     let allowed = server.check(who, action, Target::Resource(OBJECT_TYPE, &name));
-    allowed.map_err(|why| {
-        let text = format!("a backup needs the right to read every object: {why}");
-        ReadFailure(Code::NotAllowed, text)
-    })
+    allowed.map_err(refuse)
 }
 
 impl From<Reply> for pb::response::Answer {

@@ -16,7 +16,9 @@ use std::time::Duration;
 
 use rm_core::access::{Action, Forbidden, Identity, Target};
 use rm_core::id::ResourceKey;
+use rm_core::resource::ResourceType as _;
 use rm_core::timestamp::STAMP_AHEAD_MAX;
+use rm_rwlock::RwLockType;
 use rm_txn::{Input, TransactionId};
 
 use super::ObjectServerHandle;
@@ -25,7 +27,7 @@ use super::submitters::OwnedTransaction;
 use crate::context::types::OBJECT_TYPE;
 use crate::objects::marks;
 use crate::objects::operation::JournalEntry;
-use crate::objects::operation::slot::JOURNAL_PREFIX;
+use crate::objects::operation::slot::{JOURNAL_PREFIX, JournalSlot};
 use crate::objects::wire::pb;
 use crate::objects::wire::pb::failure::Code;
 use crate::sys::clock::{read_lease_clock, stamp_now};
@@ -127,6 +129,28 @@ impl ObjectServerHandle {
         self.callers.rules_changed.send_replace(());
     }
 
+    /// Checks that no deny rule forbids `action` on the lock whose high-water mark or journal entry
+    /// is stored under `key`.
+    pub(super) fn check_lock_of(
+        &self,
+        who: &Identity,
+        action: Action,
+        key: &[u8],
+    ) -> Result<(), Forbidden> {
+        let entity = || Some((RwLockType::ID, JournalSlot::entity_of(key)?));
+        let Some((type_id, name)) = marks::lock_of(key).or_else(entity) else {
+            return Ok(());
+        };
+        let Ok(name) = ResourceKey::new(name) else {
+            return Ok(());
+        };
+
+        match self.check(who, action, Target::Resource(type_id, &name)) {
+            Err(why) if why.deny.is_some() => Err(why),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
     /// Checks whether `who` may perform `action` on the object with this key. If the key stores a
     /// lock's high-water mark, checks the action on that lock instead.
     fn check_key(
@@ -135,6 +159,8 @@ impl ObjectServerHandle {
         action: Action,
         (node, key): (&str, &[u8]),
     ) -> Result<(), Forbidden> {
+        self.check_lock_of(who, action, key)?;
+
         let (type_id, mut name) = match marks::lock_of(key) {
             Some((type_id, lock)) => (type_id, lock.to_vec()),
             None => (OBJECT_TYPE, [node.as_bytes(), b":", key].concat()),

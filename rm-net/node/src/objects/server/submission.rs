@@ -50,6 +50,8 @@ impl ObjectServerHandle {
             let name = ResourceKey::new(&name).map_err(|error| error.to_string())?;
             let target = Target::Resource(type_id, &name);
             let allowed = self.check(who, action, target);
+            let allowed =
+                allowed.and_then(|()| self.check_lock_of(who, action, step.key.as_bytes()));
             allowed.map_err(|why| format!("{name} is not allowed: {why}"))?;
         }
         Ok(())

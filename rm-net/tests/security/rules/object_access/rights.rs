@@ -44,6 +44,23 @@ async fn a_listing_has_only_journal_entries_and_objects_that_the_caller_may_read
 }
 
 #[tokio::test]
+async fn a_denied_lock_has_a_hidden_and_protected_journal_entry() {
+    let deny = anonymous([Read, Inspect])
+        .names(["secret"])
+        .expect("a rule");
+    let server = ObjectServer::start(rules(vec![anonymous([Write, Inspect])], vec![deny])).await;
+    let socket = format!("unix:{}", server.dir.path().join("socket").display());
+    let client = connect(&socket, "client").await;
+    let operation = client.operation("work").exclusive("secret");
+    let _operation = operation.journal("n1").await.expect("begun");
+
+    assert_eq!(found(&server, puts(["plain"])).await, ["plain"]);
+    let overwrite = run(fresh_id(1), puts(["op/secret"]));
+    let answer = server.anonymous().await.ask(overwrite).await;
+    assert_eq!(code(&answer), Some(Code::NotAllowed));
+}
+
+#[tokio::test]
 async fn a_page_of_hidden_objects_does_not_end_a_listing() {
     let server = with_an_inspector().await;
     let hidden = (0..1_010).map(|number| format!("secret/{number}"));
