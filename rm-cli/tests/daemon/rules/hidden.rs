@@ -13,6 +13,7 @@ use serde_json::json;
 use super::site::{Route, Site};
 
 const NAME: &str = "vault/pay/ann";
+const JSON: &str = "Content-Type: application/json\r\n";
 
 /// The hidden name, also in hexadecimal, the label, and the value of a counter.
 const SECRETS: [&str; 4] = ["bonus", "626f6e7573", "raise", "918273645546372819"];
@@ -192,6 +193,13 @@ fn try_http(site: &Site, findings: &mut Findings) {
     let writer = http::get(api, &format!("/v1/writer?name={NAME}"));
     findings.expect("/v1/writer", writer.status == 403, &writer.body);
 
+    for timeout_ms in [0, 200] {
+        let request = json!({"name": "shelf/own", "type": "path", "timeout_ms": timeout_ms});
+        let (path, body) = (format!("/v1/holds/a{timeout_ms:031x}"), request.to_string());
+        let answer = http::request(api, "PUT", &path, JSON, &body);
+        findings.expect_no_secret(&body, &answer.body);
+    }
+
     let requests = [
         json!({"name": NAME}),
         json!({"name": NAME, "type": "dlm", "mode": "ex"}),
@@ -205,13 +213,7 @@ fn try_http(site: &Site, findings: &mut Findings) {
     for (number, mut request) in requests.into_iter().enumerate() {
         request["timeout_ms"] = 0.into();
         let (path, body) = (format!("/v1/holds/{number:032x}"), request.to_string());
-        let answer = http::request(
-            api,
-            "PUT",
-            &path,
-            "Content-Type: application/json\r\n",
-            &body,
-        );
+        let answer = http::request(api, "PUT", &path, JSON, &body);
         findings.expect(&body, answer.status == 403, &answer.body);
     }
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 use hyper::StatusCode;
 use rm_core::access::NeededRights;
 use rm_core::id::ResourceKey;
+use rm_core::message::BlockerKind;
 use rm_core::modes::DeclaredType;
+use rm_core::runtime::AcquireError;
 use rm_core::session::LeaseTerms;
 use rm_node::Node;
 use rm_node::internal::NodeExt as _;
@@ -86,6 +88,26 @@ impl HoldRequest {
     /// from the same process, because only that process is watched.
     pub(super) fn repeats(&self, earlier: &Self) -> bool {
         self.body == earlier.body && self.process == earlier.process
+    }
+
+    /// Removes the labels of waiting requests from `error` if the rules hide a name below one of the
+    /// path's ancestors. Such a request may be for the hidden name.
+    pub(super) fn redact(&self, node: &Node, error: &mut AcquireError) {
+        let (AcquireError::Busy { holders } | AcquireError::Timeout { holders, .. }) = error else {
+            return;
+        };
+        let (rules, identity) = (node.rules(), identity_of(self.user));
+        let mut keys = self.resources.iter().map(|(key, _)| key);
+        if !node.has_rules() || keys.all(|key| rules.reveals(&identity, self.target.type_id(), key))
+        {
+            return;
+        }
+
+        for blocker in holders {
+            if blocker.kind == BlockerKind::Older {
+                blocker.label.clear();
+            }
+        }
     }
 
     /// Checks that the current access rules allow the caller to hold the lock.
