@@ -126,6 +126,17 @@ fn refused_diagnosis_is_not_reported_as_an_outage() {
 }
 
 #[test]
+fn rules_of_an_agent_do_not_hide_holders_from_its_server() {
+    let (_dir, path) = file("[[allow]]\nwho = ['*']\nwhat = ['write']");
+    let server = Daemon::start();
+    let relay = Daemon::start_with(&["--creditor", &server.address, "--rules", &path]);
+    let _holder = relay.hold(&["--label", "backup", "a"], "read line");
+
+    let shown = stdout(&server.run(&["show", "a"]));
+    assert!(shown.contains("backup"), "{shown}");
+}
+
+#[test]
 fn label_cannot_add_a_line_to_an_error() {
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["--label", "deploy\nERROR", "a"], "read line");
