@@ -93,7 +93,7 @@ def test_lost_has_the_reason_of_the_operator(lock, address, name):
 
 
 def test_message_escapes_a_label_and_keeps_a_persian_name_readable(client):
-    lock = client.rw_lock("نامه\u200cها")
+    lock = client.rw_lock("نامه\u200cها")  # noqa: RUF001
     with lock.write(label="deploy\nERROR"), pytest.raises(rmlock.Timeout) as raised:
         lock.write(timeout=0).acquire()
     assert raised.value.holders[0].label == "deploy\nERROR"
