@@ -6,8 +6,8 @@
 //!
 //! A member is *informed* after it has had all complete lists of one view. A member that has just
 //! started is not, and could miss a semaphore whose root has failed. A semaphore therefore opens
-//! only after an informed member has checked it. A member stops being informed once so many members
-//! have left that they may include a whole majority, with all records of some semaphore.
+//! only after an informed member has checked it. A member stops being informed when a majority of a
+//! view may have left. That majority may have had the only records of a semaphore.
 //!
 //! A stale record is harmless, because it only causes a close request.
 

@@ -126,7 +126,7 @@ pub(super) fn name(
     }
 
     let literal = literal_name(entry, only == Some(OBJECT_TYPE), context);
-    let mut why = literal.or_else(|| path(entry).filter(|_| is_path))?;
+    let mut why = literal.or_else(|| if is_path { path(entry) } else { None })?;
 
     let meanings = describe_evident_meanings(entry, only.as_slice());
     let has_wildcard = entry.contains('*') || entry.starts_with('^');
@@ -135,7 +135,10 @@ pub(super) fn name(
     // In a binary name, any byte can look like a wildcard.
     let is_binary = entry.contains(|c: char| c.is_control() && !c.is_whitespace());
     let is_useless = is_pattern && !is_binary;
-    if let Some(meanings) = meanings.filter(|_| !is_allow && !is_useless) {
+    if let Some(meanings) = meanings
+        && !is_allow
+        && !is_useless
+    {
         why = format!("{why}; the rule also denies {meanings}");
     }
     Some(Problem::new(why, is_useless))

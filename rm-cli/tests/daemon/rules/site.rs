@@ -67,7 +67,9 @@ impl Site {
         let flags = ["--listen", &socket, "--lock-types", &types];
         let (server, mut page) = http::daemon(&[&flags[..], &["--rules", &rules]].concat());
         let (mut endpoint, mut lock_api) = (server.address.clone(), None);
-        let tcp = endpoint.split(',').find(|it| !it.starts_with("unix:"));
+        let tcp = endpoint
+            .split(',')
+            .find(|address| !address.starts_with("unix:"));
         endpoint = tcp.expect("a TCP address").to_owned();
 
         let upstream = match route {

@@ -40,7 +40,11 @@ impl<T: ResourceType> Owner<T> {
     /// Returns the time at which the postponed recalls are sent, if there are any.
     #[inline]
     pub(crate) fn renaming_due(&self) -> Option<Time> {
-        (self.debtors.renaming_due).filter(|_| T::IS_POOL && self.debtors.has_recalls())
+        if T::IS_POOL && self.debtors.has_recalls() {
+            self.debtors.renaming_due
+        } else {
+            None
+        }
     }
 
     /// Sends the postponed recalls now.
