@@ -165,8 +165,8 @@ impl Simulation {
         let guard = granted.find_map(|(entry, guard)| guard.take_if(|_| entry.0 == lock));
         if let Some(guard) = guard {
             let mut conversion = guard.into_convert(level);
-            if self.random.bool() {
-                conversion.set_precedence(Precedence::InTurn);
+            if !self.random.bool() {
+                conversion.set_precedence(Precedence::First);
             }
             return Box::pin(async { (&mut conversion).await.map(|()| conversion.into_held()) });
         }

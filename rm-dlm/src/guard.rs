@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use rm_core::error::LostReason;
 use rm_core::id::{ResourceKey, TypeId};
+use rm_core::owner::Precedence;
 use rm_core::runtime::{
     Acquire, AcquireError, Ask, Fenced, Handle, Held, Resource, ResourceRef, WaitMode,
 };
@@ -107,8 +108,8 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
     /// Converts the guard to mode `to` without releasing the lock. Set an optional timeout on the
     /// returned future, then await it.
     ///
-    /// Conversions take priority over new requests. This method is cancel safe: dropping the future
-    /// cancels the conversion. See [`Convert`] for one exception.
+    /// The conversion waits behind older requests, unless they wait for this guard. This method is
+    /// cancel safe: dropping the future cancels the conversion. See [`Convert`] for one exception.
     ///
     /// # Errors
     ///
@@ -213,7 +214,7 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         // In CW and PR, the guard keeps one share of the second credit pool (B), which must be
         // tagged with the new mode's compatibility class. Changing the tag takes a conversion, but
         // no other holder can block it.
-        let mut convert = self.try_convert(to);
+        let mut convert = self.try_convert(to).precedence(Precedence::First);
         let mut cx = Context::from_waker(Waker::noop());
         match Pin::new(&mut convert).poll(&mut cx) {
             Poll::Ready(Ok(())) => Ok(()),

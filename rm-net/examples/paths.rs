@@ -49,7 +49,7 @@ async fn main() -> Result<(), AcquireError> {
 
     drop(notes);
     let mut guard = users.acquire(Mode::S).label("backup").await?;
-    guard.convert(Mode::SIX).in_turn().await?;
+    guard.convert(Mode::SIX).await?;
     guard.downgrade(Mode::IS)?;
     println!("holding users in {:?}", guard.mode());
     Ok(())

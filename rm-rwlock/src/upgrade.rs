@@ -4,9 +4,9 @@
 //! without releasing the lock. No other request can intervene. An upgrade keeps its credit until it
 //! receives the additional credit for writing, and a downgrade releases the excess atomically.
 //!
-//! **Fairness.** An upgrade takes priority over all new requests. It waits for the current readers,
-//! and no new readers are admitted in the meantime. A lock has at most one upgradable guard, so two
-//! upgrades never wait for each other.
+//! **Fairness.** An upgrade overtakes all waiting writers, because they wait for its guard. It
+//! waits for the current readers, and no new readers are admitted in the meantime. A lock has at
+//! most one upgradable guard, so two upgrades never wait for each other.
 //!
 //! **Cancellation.** The upgrade future owns the guard. Dropping the future withdraws the upgrade
 //! and releases the lock. To keep the guard, set a timeout and recover the guard from the error.

@@ -14,6 +14,7 @@ use core::task::Poll;
 use core::time::Duration;
 use std::sync::{Mutex, MutexGuard};
 
+use rm_core::owner::Precedence;
 use rm_core::runtime::{Acquire, AcquireError, Ask, BlockerKind, Holder, WaitMode};
 use rm_process::Unpoisoned as _;
 
@@ -122,8 +123,8 @@ impl CensusHold {
                 *guard = new;
             }
         }
-        let converted = guard.try_convert(Mode::Ex).await;
-        census.others_have_noticed = match converted {
+        let conversion = guard.try_convert(Mode::Ex).precedence(Precedence::Classic);
+        census.others_have_noticed = match conversion.await {
             Ok(()) => true,
             Err(AcquireError::Busy { holders }) => {
                 !holders.is_empty()

@@ -166,6 +166,20 @@ async fn call_times_out() {
 }
 
 #[tokio::test]
+async fn conversion_overtakes_a_request_that_its_hold_does_not_block() {
+    let session = session().await;
+    hold(&session, "a", Mode::Cw).await;
+    let converter = hold(&session, "a", Mode::Cr).await;
+    session
+        .lock(Call::lock("a", Mode::Pr))
+        .expect("the call should be valid");
+    settle().await;
+
+    let status = convert(&session, converter, Mode::Cw, Flags::NOQUEUE).await;
+    assert_eq!(status, Status::Granted);
+}
+
+#[tokio::test]
 async fn cancel_removes_request_and_keeps_mode_of_conversion() {
     let session = session().await;
     let held = hold(&session, "a", Mode::Pr).await;

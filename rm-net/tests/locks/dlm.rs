@@ -92,18 +92,21 @@ async fn conversion_waits_for_another_client_and_precedes_a_new_request() {
 }
 
 #[tokio::test]
-async fn conversion_in_turn_waits_behind_a_request_that_its_hold_does_not_block() {
+async fn conversion_waits_behind_a_request_that_its_hold_does_not_block() {
     let cluster = Cluster::start().await;
     let one = connect(&cluster.endpoint, "one").await;
     let other = connect(&cluster.endpoint, "other").await;
     let (here, there) = (one.dlm_lock("lv0"), other.dlm_lock("lv0"));
     let writer = here.lock(Mode::Cw).await.expect("the lock is free");
-    let _reader = tokio::spawn(there.lock_owned(Mode::Pr));
+    let reader = tokio::spawn(there.lock_owned(Mode::Pr));
     writer.wanted().await.expect("the guard is valid");
 
     let mut guard = here.lock(Mode::Cr).await.expect("compatible with both");
-    let fair = guard.try_convert(Mode::Cw).in_turn().await;
-    assert!(matches!(fair, Err(AcquireError::Busy { .. })), "{fair:?}");
+    let early = guard.try_convert(Mode::Cw).await;
+    assert!(matches!(early, Err(AcquireError::Busy { .. })), "{early:?}");
+
+    drop(writer);
+    drop(within("the reader is granted", reader).await);
     assert_eq!(guard.convert(Mode::Cw).await, Ok(()));
 }
 

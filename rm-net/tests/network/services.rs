@@ -69,6 +69,7 @@ async fn missing_server_is_temporary_and_a_bad_address_is_not() {
 
 #[tokio::test]
 async fn denied_conversion_claims_a_cycle_only_with_proof() {
+    use rm_core::owner::Precedence::First;
     use rm_types::{ByteRangeType, RangeCredit};
 
     let lock = Node::in_process().resource::<ByteRangeType>("x");
@@ -78,7 +79,9 @@ async fn denied_conversion_claims_a_cycle_only_with_proof() {
     );
     let mut older = lock.acquire(read.clone()).await.expect("free");
     let mut younger = lock.acquire(read).await.expect("free");
-    let mut upgrade = Box::pin(older.convert(write.clone()).into_future());
+
+    // A conversion that waits its turn would pass the older one, and get its additional unit.
+    let mut upgrade = Box::pin(older.convert(write.clone()).precedence(First));
     assert!(upgrade.as_mut().now_or_never().is_none());
 
     let more_units = RangeCredit::new(..1, 2);
@@ -86,7 +89,8 @@ async fn denied_conversion_claims_a_cycle_only_with_proof() {
         (write, "deadlock: another"),
         (more_units, "possible deadlock: an older"),
     ] {
-        let error = younger.convert(target).await.expect_err("denied");
+        let conversion = younger.convert(target).precedence(First);
+        let error = conversion.await.expect_err("denied");
         assert!(matches!(error, AcquireError::WouldDeadlock { .. }));
         assert!(error.to_string().starts_with(start), "{error}");
     }

@@ -195,9 +195,9 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
     /// Upgrades `part` from reading to writing, without releasing any bytes in the meantime. The
     /// guard gets a higher fencing token.
     ///
-    /// The upgrade waits for the other readers of `part`. It takes priority over new requests,
-    /// unless it [waits its turn](crate::lock::Convert::in_turn). It is cancel safe. Dropping the
-    /// future leaves the guard unchanged.
+    /// The upgrade waits for the other readers of `part`, and for
+    /// [older requests](crate::lock::Convert#fairness) that do not wait for this guard. It is
+    /// cancel safe. Dropping the future leaves the guard unchanged.
     ///
     /// # Errors
     ///

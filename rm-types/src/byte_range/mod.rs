@@ -4,7 +4,7 @@
 //! Ranges that do not overlap are independent, so their requests never wait for each other.
 //!
 //! **Fairness.** Read and write requests for the same bytes are served in a single order across the
-//! whole cluster. An upgrade takes priority over new requests.
+//! whole cluster. An upgrade overtakes the requests that wait for its guard.
 //!
 //! **Guards.** A guard covers a contiguous range and holds each byte for reading or writing. You
 //! can split a guard, merge it with an adjacent one, and downgrade or upgrade a part of it. Acquire

@@ -18,6 +18,12 @@ use rm_core::runtime::{
 /// Configure the request, then await it or call [`blocking`](Self::blocking). The conversion starts
 /// at the first poll.
 ///
+/// # Fairness
+///
+/// A conversion waits its turn, like a new request. It overtakes a request only if that request or
+/// an older one waits for this guard, directly or through other conversions. The conversion of a
+/// guard that belongs to a group overtakes all new requests.
+///
 /// # Cancel safety
 ///
 /// Dropping the request leaves the guard in its previous mode, with one exception. If the
@@ -65,31 +71,6 @@ impl<'a, T: ResourceType, R: ResourceRef<T>, M> Convert<'a, T, R, M> {
     pub fn transaction(mut self, of: &LockTransaction) -> Self {
         self.change.set_transaction(of);
         self
-    }
-
-    /// Makes the conversion wait its turn, like a new request.
-    ///
-    /// By default, a conversion goes ahead of all new requests. Callers that keep taking a weak
-    /// mode and converting it can then starve a waiting request. With this option, the conversion
-    /// overtakes a request only if that request or an older one waits for this guard, directly or
-    /// through other conversions.
-    ///
-    /// Waiting behind a request can close a deadlock across several locks, as it can for a new
-    /// request. The option has no effect on a guard that belongs to a group.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # rm_net::framework::runtime::block_on(async {
-    /// let client = rm_net::Client::in_process();
-    /// let file = client.byte_range("volumes/42");
-    /// let mut guard = file.read(0..512).await?;
-    /// guard.upgrade(0..256).in_turn().await?;
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// # }).unwrap();
-    /// ```
-    pub const fn in_turn(self) -> Self {
-        self.precedence(Precedence::InTurn)
     }
 
     /// Sets the rule that orders the conversion among other requests.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rm_core::effect::{Effect, Effects};
 use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, Stamp, Token};
-use rm_core::owner::{Owner, Request, Settings};
+use rm_core::owner::{Owner, Precedence, Request, Settings};
 use rm_core::policy::Policy;
 use rm_core::testing::explore::{Client, Explorer, Orders, Report, Tree};
 use rm_core::time::Time;
@@ -444,9 +444,14 @@ fn every_pair_of_mode_conversions() {
         let all = Mode::ALL.into_iter().flat_map(to);
         all.filter(move |&change| !keeps_token(change))
     };
-    let two =
-        all().flat_map(|(a, b)| all().map(move |(c, d)| vec![changes(1, a, b), changes(2, c, d)]));
-    explore_all("every two conversions, root + 2", &Tree::star(2), two);
+
+    // The DLM manager uses `Classic`.
+    for precedence in [Precedence::DEFAULT, Precedence::Classic] {
+        let changes = |node, (from, to)| changes(node, from, to).converting_as(precedence, None);
+        let pair = |one| all().map(move |other| vec![changes(1, one), changes(2, other)]);
+        let what = format!("every two conversions, {precedence:?}, root + 2");
+        explore_all(&what, &Tree::star(2), all().flat_map(pair));
+    }
 }
 
 #[test]

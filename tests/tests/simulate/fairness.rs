@@ -5,9 +5,12 @@
 
 use std::time::Duration;
 
+use rm_core::id::ResourceKey;
 use rm_core::policy::Policy;
+use rm_core::resource::ResourceType as _;
 use rm_core::testing::script::Language;
 use rm_core::testing::simulate::{Clients, DurationRange, Sabotage, Simulation, Tree};
+use rm_dlm::{DlmType, Mode};
 use rm_rwlock::{RwCredit, RwLockType};
 
 use super::{MS, POLICIES, some_seeds};
@@ -78,6 +81,55 @@ fn fairness_holds_with_tries_cancellations_and_downgrades() {
             })
             .returning_spare(10)
     });
+}
+
+#[test]
+fn fairness_holds_with_upgrades() {
+    run_mixes(12, |clients| {
+        let modes = [RwCredit::READ, RwCredit::UPGRADABLE, LOCK.write()];
+        clients
+            .asking(move |random| modes[random.index(modes.len())])
+            .converting(80, |_, holds| match *holds == RwCredit::UPGRADABLE {
+                true => LOCK.write(),
+                false => *holds,
+            })
+    });
+}
+
+/// Clients keep taking CR and converting it to CW, so that some client always holds CW.
+#[test]
+fn overlapping_conversions_do_not_starve_a_request() {
+    const HOLD: Duration = Duration::from_millis(20);
+    let lock = DlmType::default();
+    let capital = lock.capital(&ResourceKey::new(b"table").expect("a valid name"));
+    let trees = [Tree::star(3), Tree::chain(3)];
+
+    for seed in some_seeds(4) {
+        for (policy, tree) in POLICIES
+            .iter()
+            .flat_map(|&policy| trees.clone().map(|tree| (policy, tree)))
+        {
+            let writers = Clients::everywhere()
+                .each(4)
+                .asking(move |_| Mode::Cr.level(&capital))
+                .converting(100, move |_, _| Mode::Cw.level(&capital))
+                .starting(DurationRange::between(Duration::ZERO, HOLD))
+                .holding(DurationRange::between(HOLD / 2, HOLD));
+            let backup = Clients::at(3)
+                .called("backup")
+                .asking(move |_| Mode::Pr.level(&capital))
+                .starting(2 * HOLD)
+                .rounds(1);
+
+            let simulation = Simulation::new(&lock, tree).policy(policy).delay(MS);
+            let simulation = simulation.clients(writers).clients(backup);
+            let report = simulation.until(25 * HOLD).seed(seed).run();
+            let report = report.unwrap_or_else(|failure| panic!("{policy:?}: {failure}"));
+
+            let waited = report.group("backup").wait_max();
+            assert!(waited < 3 * HOLD, "RM_SEED={seed}, {policy:?}: {waited:?}");
+        }
+    }
 }
 
 /// Returns a simulation with three continuous readers at one leaf, plus the clients in `other`.

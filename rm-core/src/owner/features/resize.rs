@@ -18,15 +18,14 @@ impl<T: ResourceType> Owner<T> {
     /// [`cancel`](Self::cancel). If the hold is lost or released first, the conversion ends without
     /// an effect of its own. A lost hold reports only [`Effect::Lost`].
     ///
-    /// **Fairness.** Conversions have priority over new requests, which may be waiting for the
-    /// converting hold. The conversion of an empty hold is ordered by age, like a new request.
-    /// Overlapping conversions can starve a new request, because they ignore its barrier pin.
+    /// **Fairness.** The conversion is ordered by age, like a new request. It overtakes a request
+    /// only if that request or an older one waits for the converting hold.
     ///
     /// # Panics
     ///
     /// Panics if the token has no hold, or the hold is already being converted.
     pub fn convert(&mut self, now: Time, conversion: Conversion<T::Level>, fx: &mut Effects<T>) {
-        self.convert_with(now, conversion, Precedence::First, fx);
+        self.convert_with(now, conversion, Precedence::DEFAULT, fx);
     }
 
     /// Like [`convert`](Self::convert), but orders the conversion by `precedence`.

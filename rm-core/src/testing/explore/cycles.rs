@@ -4,8 +4,9 @@
 //! Another member of the cycle may have been canceled or denied while messages were in flight. The
 //! checks therefore consider every conversion that has started, whether or not it still waits.
 
+use super::orders::Place;
 use super::plan::{Fault, Plan};
-use super::script::{Client, Place, Step};
+use super::script::{Client, Step};
 use super::store::Store;
 use super::world::{Phase, World};
 use crate::credit::{Classes, Credit, Level as _};

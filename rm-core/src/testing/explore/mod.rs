@@ -16,8 +16,8 @@
 //!   request whose path to the root includes a node that is shutting down.
 //! - For a type with lock modes, a denied conversion is part of a cycle of holders. Its lock
 //!   transaction is not the oldest of the cycle.
-//! - If all conversions wait their turn, a client that arrives behind the oldest request overtakes
-//!   it only if that request waits for the client's hold. Later clients thus cannot starve it.
+//! - A client that arrives behind the oldest request and converts overtakes it only if that request
+//!   waits for the client's hold. Later clients thus cannot starve it.
 //!
 //! [Consumable](crate::resource::Lending::Consumable) credit is in one place at a time and is granted
 //! only once. A root that runs low on such credit starts its next epoch.
@@ -82,6 +82,7 @@ mod hash;
 mod identity;
 mod invariants;
 mod mode;
+mod orders;
 mod plan;
 mod reduction;
 mod report;
@@ -95,10 +96,11 @@ mod world;
 use std::sync::Arc;
 use std::time::Instant;
 
+pub use self::orders::{ORDERS_MAX, Orders};
 use self::plan::Plan;
 pub use self::plan::Reduction;
 pub use self::report::{Report, Violation};
-pub use self::script::{Client, NODES_MAX, ORDERS_MAX, Orders, Tree};
+pub use self::script::{Client, NODES_MAX, Tree};
 use self::search::Limits;
 use self::store::Registers;
 use crate::owner::Settings;
@@ -246,7 +248,7 @@ impl<T: ResourceType> Explorer<T> {
     /// order does not contain each request exactly once.
     pub fn run(mut self) -> Result<Report, Violation> {
         let started = Instant::now();
-        self.plan.requests = script::requests(&self.plan.clients);
+        self.plan.requests = orders::requests(&self.plan.clients);
         let mut report = Report::default();
         for (order, plan) in plan::plans(&self.plan, &self.orders) {
             let visited = search::visit_all(&plan, self.limits)

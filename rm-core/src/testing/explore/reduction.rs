@@ -42,7 +42,7 @@
 //!
 //! Partial-order reduction is disabled if superseded messages are dropped from the queues. A sender
 //! then modifies queued messages that the receiver could consume, so steps at different nodes are
-//! no longer independent.
+//! no longer independent. The same applies if one client's conversion blocks another client.
 
 use smallvec::SmallVec;
 
@@ -66,7 +66,8 @@ impl<T: ResourceType> Plan<T> {
     /// Returns the configured partial-order reduction, or `Reduction::None` if skipping
     /// interleavings could hide a violation.
     pub(super) fn sound_reduction(&self) -> Reduction {
-        if self.registers == Registers::AsTheyCome && self.is_lawful() {
+        let are_independent = (self.clients.iter()).all(|client| client.blocked_by.is_none());
+        if self.registers == Registers::AsTheyCome && are_independent && self.is_lawful() {
             self.reduction
         } else {
             Reduction::None

@@ -136,8 +136,11 @@ impl World {
     pub(super) fn actions<T: ResourceType>(&self, plan: &Plan<T>) -> Actions {
         let mut actions = Actions::new();
         for (index, client) in self.clients.iter().enumerate() {
-            let may_step = match (plan.clients[index].steps.get(client.step()), client.phase) {
+            let script = &plan.clients[index];
+            let is_converting = |other: usize| self.clients[other].phase == Phase::Converting;
+            let may_step = match (script.steps.get(client.step()), client.phase) {
                 (None, _) => false,
+                (Some(Step::Release), _) if script.blocked_by.is_some_and(is_converting) => false,
                 (Some(Step::Cancel), _) | (Some(_), Phase::Holding | Phase::Idle) => true,
                 (Some(_), Phase::Converting | Phase::Waiting) => false,
             };

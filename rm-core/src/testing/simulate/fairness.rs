@@ -29,19 +29,23 @@
 //! its queue position. With more clients, other nodes never learn of a request far back in the
 //! queue. With consumable credit, every node has its own supply, so there is no order between
 //! nodes. A `try` never waits, so it cannot be overtaken. For types with compatibility classes, a
-//! request's needs depend on the classes of other requests, so only progress is checked. Conversions
-//! with exact blockers may pass each other, so their order among themselves is not checked.
+//! request's needs depend on the classes of other requests, so only progress is checked.
+//!
+//! **Conversions** move ahead of the requests that wait for their holds. The checks follow each
+//! move, which restarts the conversion's propagation. The explorer checks which requests a
+//! conversion may overtake.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Plan;
+use super::actions::Phase;
 use super::oracle::Fault;
 use super::world::World;
 use crate::credit::{Credit, Level};
-use crate::id::{Class, Order};
+use crate::id::Order;
 use crate::message::Step;
-use crate::owner::{Owner, STEPS_MAX};
+use crate::owner::STEPS_MAX;
 use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
 
@@ -59,6 +63,8 @@ pub(super) struct Fairness {
     /// The requests that stopped waiting within the last two round trips, each with its node and
     /// the time at which it stopped.
     over: VecDeque<(u32, Order, u64)>,
+    /// The converting clients, each with the time at which its conversion last moved.
+    conversions: BTreeMap<usize, u64>,
 }
 
 impl Fairness {
@@ -74,12 +80,18 @@ impl Fairness {
             delay_max: plan.delay.most().saturating_add(stall),
             due: BTreeMap::new(),
             over: VecDeque::new(),
+            conversions: BTreeMap::new(),
         }
     }
 
     /// Disables the fairness checks if one recall message cannot list the requests of all clients.
     pub(super) const fn limit(&mut self, clients: usize) {
         self.is_kept &= clients <= STEPS_MAX;
+    }
+
+    /// Records that `client` starts a conversion.
+    pub(super) fn on_conversion(&mut self, now: u64, client: usize) {
+        self.conversions.insert(client, now);
     }
 
     const fn bounds_bypass(&self) -> bool {
@@ -110,9 +122,32 @@ impl Fairness {
 impl<T: ResourceType> World<'_, T> {
     /// Records that a client's request is about to be decided.
     pub(super) fn note_over(&mut self, client: usize) {
+        self.fairness.conversions.remove(&client);
         if self.fairness.bounds_bypass() {
             let state = &self.clients[client];
             self.fairness.on_over(self.now, state.node, state.order);
+        }
+    }
+
+    /// Updates the positions of the conversions that the owner at `node` has moved in its queue.
+    pub(super) fn follow_conversions(&mut self, node: usize) {
+        let clients = self.fairness.conversions.keys().copied();
+        let is_here = |client: &usize| self.clients[*client].node as usize == node;
+        for client in clients.filter(is_here).collect::<Vec<_>>() {
+            let owner = self.nodes[node].owner.as_ref();
+            let queued = owner.and_then(|owner| owner.asked_by(self.token(client)));
+            let state = &self.clients[client];
+            let Some(order) = queued.map(|request| request.order) else {
+                continue;
+            };
+
+            if order != state.order {
+                self.oracle.on_outcome(&state.asked, state.order);
+                self.oracle.on_wait(&state.asked, order, client as u32);
+                self.fairness.on_over(self.now, node as u32, state.order);
+                self.fairness.conversions.insert(client, self.now);
+                self.clients[client].order = order;
+            }
         }
     }
 
@@ -140,7 +175,7 @@ impl<T: ResourceType> World<'_, T> {
             }
             let state = &self.clients[client as usize];
             let need = state.asked.beyond(&T::Level::of(&state.holds));
-            if need.draw_all(&free).is_some() && !self.may_be_passed(order, client as usize) {
+            if need.draw_all(&free).is_some() {
                 let since = self.fairness.due.get(&order);
                 due.insert(order, since.copied().unwrap_or(self.now));
                 clients.push(client as usize);
@@ -152,22 +187,6 @@ impl<T: ResourceType> World<'_, T> {
         }
         self.fairness.due = due;
         Ok(())
-    }
-
-    /// Returns `true` if the request is a conversion, and a younger conversion may have passed it.
-    fn may_be_passed(&self, order: Order, client: usize) -> bool {
-        let is_younger = |(other, _): (Order, u32)| other > order;
-        let waiting = self.oracle.waiting();
-        let mut conversions = waiting.take_while(|(other, _)| other.class == Class::Convert);
-        self.may_change_position(client) && conversions.any(is_younger)
-    }
-
-    /// Returns `true` if the client's request is a conversion that can pass others or be passed.
-    fn may_change_position(&self, client: usize) -> bool {
-        let state = &self.clients[client];
-        let held = T::Level::of(&state.holds);
-        state.order.class == Class::Convert
-            && Owner::<T>::increase(&held, &state.asked, &self.plan.capital).is_some()
     }
 
     fn check_due(&mut self, client: usize, since: u64) -> Result<(), Fault> {
@@ -227,7 +246,9 @@ impl<T: ResourceType> World<'_, T> {
         let returned = returned.filter(|&at| at >= first);
         let asks_again = returned.map(|at| at.saturating_add(self.fairness.round_trips(1)));
         let alone = self.fairness.older_over(state.node, state.order);
-        let since = state.asked_at.max(alone.unwrap_or_default());
+        let queued_at = self.fairness.conversions.get(&client);
+        let since = *queued_at.unwrap_or(&state.asked_at);
+        let since = since.max(alone.unwrap_or_default());
         since.max(asks_again.unwrap_or_default()).min(self.now)
     }
 
@@ -246,7 +267,7 @@ impl<T: ResourceType> World<'_, T> {
             report.bypasses += 1;
             report.passed_max = report.passed_max.max(other.passed);
             report.bypass_age_max = report.bypass_age_max.max(Duration::from_nanos(waited));
-            if self.may_change_position(client) {
+            if self.clients[client].phase == Phase::Converting {
                 continue;
             }
             if self.fairness.is_kept && self.knows(node, other.order, &granted) {

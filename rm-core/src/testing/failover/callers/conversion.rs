@@ -50,7 +50,8 @@ impl<T: ResourceType> Conversion<T> {
         let mut future = held.into_convert(level).wait_mode(wait_mode);
         if stage.plan.has(Extra::ConversionsInTurn) && stage.random.percent(70) {
             stage.out.count("conversion in turn");
-            future.set_precedence(Precedence::InTurn);
+        } else {
+            future.set_precedence(Precedence::First);
         }
         Some(Self {
             future,
