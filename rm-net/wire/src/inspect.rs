@@ -309,6 +309,7 @@ fn entry_out(entry: &Entry) -> Result<pb::Entry, WireError> {
         behind: orders_out("Entry.behind", &entry.behind)?,
         wanted_by: orders_out("Entry.wanted_by", &entry.wanted_by)?,
         lease_left_nanos: entry.lease_left.map(message_out::duration),
+        converts: entry.converts,
     })
 }
 
@@ -359,6 +360,7 @@ fn entry_in(entry: pb::Entry) -> Result<Entry, WireError> {
         behind: orders_in("Entry.behind", entry.behind)?,
         wanted_by: orders_in("Entry.wanted_by", entry.wanted_by)?,
         lease_left: lease_left.transpose()?,
+        converts: entry.converts,
     })
 }
 

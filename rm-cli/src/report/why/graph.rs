@@ -118,17 +118,12 @@ pub(crate) struct GraphWait {
     pub(crate) label: String,
     pub(crate) age: Duration,
     pub(crate) order: Order,
+    /// Whether this is a conversion request from an existing holder.
+    pub(crate) converts: bool,
     /// Indices of the nearest older requests that this request is queued behind.
     pub(crate) behind: Vec<usize>,
     /// Indices of the holders that this request waits for.
     pub(crate) holders: Vec<usize>,
-}
-
-impl GraphWait {
-    /// Returns `true` if this is a conversion request from an existing holder.
-    pub(crate) fn converts(&self) -> bool {
-        rm_dlm::manager::is_conversion(self.order, &self.label)
-    }
 }
 
 impl GraphHolder {
@@ -224,6 +219,8 @@ impl Graph {
                     label: entry.label.clone(),
                     age: entry.age,
                     order: entry.order?,
+                    converts: entry.converts
+                        || rm_dlm::manager::is_conversion(entry.order?, &entry.label),
                     // Keep only older requests, so that a faulty report cannot create a cycle.
                     behind: behind.filter(|&older| older < index).collect(),
                     holders: blocking.map(|(holder, _)| holder).collect(),

@@ -242,7 +242,7 @@ impl From<&GraphWait> for WaitLine {
             mode: wait.mode.clone(),
             label: wait.label.clone(),
             waited_ms: millis(wait.age),
-            converts: wait.converts(),
+            converts: wait.converts,
             behind: wait.behind.clone(),
             holders: wait.holders.clone(),
         }

@@ -96,7 +96,7 @@ pub(super) fn describe_wait(wait: &GraphWait) -> String {
     let name = of_wait(wait);
     let age = duration(wait.age);
     let mode = describe_mode(&wait.mode);
-    match (wait.mode.is_empty(), wait.converts()) {
+    match (wait.mode.is_empty(), wait.converts) {
         (true, false) => format!("{name} has been waiting for {age}"),
         (false, false) => format!("{name} waits {mode}, for {age}"),
         (true, true) => format!("{name} waits to convert its hold, for {age}"),

@@ -529,6 +529,7 @@ fn waiting_entry<T: ResourceType>(
     let context = resource.context();
     let note = waiting.note.map(|note| (**note).clone());
     let note = note.unwrap_or_default();
+    let converts = note.conversion().is_some();
 
     let here = || (context.name.clone(), context.owner_settings.party.node);
     let (sender, sender_id) = waiting.debtor.map_or_else(here, names);
@@ -547,6 +548,7 @@ fn waiting_entry<T: ResourceType>(
         age: now.since(waiting.since),
         order: Some(waiting.order),
         via,
+        converts,
         ..Entry::new(EntryKind::Waits, node, node_id, note.mode)
     }
 }

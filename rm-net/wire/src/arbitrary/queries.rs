@@ -89,19 +89,26 @@ fn entry() -> impl Strategy<Value = Entry> {
     );
     let entry = (
         kind,
-        any::<(u64, u32)>(),
+        any::<(u64, u32, bool)>(),
         texts,
         duration(DURATION_MAX),
         choices,
     )
         .prop_map(
-            |(kind, (node_id, guards), (node, mode, label), age, (order, fence, loan))| Entry {
+            |(
+                kind,
+                (node_id, guards, converts),
+                (node, mode, label),
+                age,
+                (order, fence, loan),
+            )| Entry {
                 label,
                 age,
                 order,
                 fence,
                 loan,
                 guards,
+                converts,
                 ..Entry::new(kind, node, NodeId(node_id), mode)
             },
         );
