@@ -6,6 +6,7 @@ use pyo3::exceptions::{PyOverflowError, PyTypeError, PyUnicodeEncodeError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 use rm_core::id::ResourceKey;
+use rm_core::runtime::WaitMode;
 
 use crate::error::invalid;
 
@@ -89,5 +90,14 @@ pub(crate) fn units(given: i128, most: u64) -> PyResult<u64> {
         _ => Err(invalid(format!(
             "units must be between 1 and {most}, not {given}"
         ))),
+    }
+}
+
+/// Returns the wait mode for a timeout. A zero timeout is a try.
+pub(crate) const fn wait_mode(timeout: Option<Duration>) -> WaitMode {
+    match timeout {
+        None => WaitMode::Forever,
+        Some(Duration::ZERO) => WaitMode::Try,
+        Some(timeout) => WaitMode::AtMost(timeout),
     }
 }

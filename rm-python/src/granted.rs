@@ -10,7 +10,10 @@ use rm_node::internal::any_lock::{AnyGuard, AnyMode};
 use rm_rwlock::{
     LockMode, OwnedReadGuard, OwnedUpgradableGuard, OwnedWriteGuard, RwLockType, Upgrade,
 };
+use rm_types::PathGuard;
+use rm_types::path::{PathMode, PathUpgrade};
 
+use crate::arguments::wait_mode;
 use crate::typed::TypedGuard;
 
 pub(crate) enum GrantedAccess {
@@ -18,6 +21,8 @@ pub(crate) enum GrantedAccess {
     Upgradable(OwnedUpgradableGuard),
     Upgrading(Box<Upgrade<Handle<RwLockType>>>),
     Write(OwnedWriteGuard),
+    Path(PathGuard),
+    UpgradingPath(Box<PathUpgrade<PathGuard>>),
     Typed(Box<dyn TypedGuard>),
     Other(Box<dyn AnyGuard>),
     /// The state within a conversion, which no caller sees.
@@ -31,24 +36,28 @@ impl GrantedAccess {
             Self::Upgradable(guard) => guard,
             Self::Upgrading(upgrade) => upgrade.held().expect("the upgrade has not completed"),
             Self::Write(guard) => guard,
+            Self::Path(guard) => guard,
+            Self::UpgradingPath(upgrade) => upgrade.guard(),
             Self::Typed(typed) => typed.guard(),
             Self::Other(guard) => &**guard,
             Self::Moved => unreachable!("each conversion stores its result"),
         }
     }
 
-    /// Returns the mode, unless the guard belongs to a semaphore or a path.
+    /// Returns the mode, unless the guard belongs to a semaphore.
     pub(crate) fn mode(&self) -> Option<AnyMode> {
         Some(match self {
             Self::Read(_) => AnyMode::ReadWrite(LockMode::Read),
             Self::Upgradable(_) | Self::Upgrading(_) => AnyMode::ReadWrite(LockMode::Upgradable),
             Self::Write(_) => AnyMode::ReadWrite(LockMode::Write),
+            Self::Path(guard) => path_mode(guard),
+            Self::UpgradingPath(upgrade) => path_mode(upgrade.guard()),
             Self::Typed(typed) => typed.mode(),
             Self::Other(_) | Self::Moved => return None,
         })
     }
 
-    /// Starts an upgrade. Returns `false` unless the guard is upgradable.
+    /// Starts an upgrade. Returns `false` unless the guard is upgradable or a path's.
     pub(crate) fn start_upgrade(&mut self, timeout: Option<Duration>) -> bool {
         self.convert(|granted| match (granted, timeout) {
             (Self::Upgradable(guard), None) => Ok(Self::Upgrading(guard.upgrade().into())),
@@ -57,6 +66,10 @@ impl GrantedAccess {
             }
             (Self::Upgradable(guard), Some(timeout)) => {
                 Ok(Self::Upgrading(guard.upgrade().timeout(timeout).into()))
+            }
+            (Self::Path(guard), _) => {
+                let upgrade = PathUpgrade::new(guard, wait_mode(timeout));
+                Ok(Self::UpgradingPath(upgrade.into()))
             }
             (other, _) => Err(other),
         })
@@ -69,6 +82,11 @@ impl GrantedAccess {
     ) -> Poll<Result<(), AcquireError>> {
         let upgrade = match self {
             Self::Upgrading(upgrade) => upgrade,
+            Self::UpgradingPath(upgrade) => {
+                let outcome = ready!(Pin::new(&mut **upgrade).poll(cx));
+                self.end_conversion();
+                return Poll::Ready(outcome);
+            }
             Self::Typed(typed) => return typed.poll(cx),
             _ => unreachable!("only the operation that started a conversion ends it"),
         };
@@ -80,8 +98,8 @@ impl GrantedAccess {
         Poll::Ready(outcome)
     }
 
-    /// Withdraws the conversion, if there is one.
-    pub(crate) fn cancel_conversion(&mut self) {
+    /// Takes the guard back from its conversion, which is withdrawn if it has not completed.
+    pub(crate) fn end_conversion(&mut self) {
         if let Self::Typed(typed) = self {
             return typed.cancel();
         }
@@ -89,17 +107,23 @@ impl GrantedAccess {
             Self::Upgrading(upgrade) => Ok(Self::Upgradable(
                 upgrade.cancel().expect("the upgrade has not completed"),
             )),
+            Self::UpgradingPath(upgrade) => Ok(Self::Path(upgrade.into_guard())),
             other => Err(other),
         });
     }
 
-    /// Converts to a read guard. Returns `false` unless the guard is a write or upgradable guard.
-    pub(crate) fn downgrade(&mut self) -> bool {
-        self.convert(|granted| match granted {
+    /// Converts to a read guard. Returns `None` unless it is a write, upgradable or path guard.
+    pub(crate) fn downgrade(&mut self) -> Option<Result<(), AcquireError>> {
+        if let Self::Path(guard) = self {
+            return Some(guard.downgrade());
+        }
+
+        let applies = self.convert(|granted| match granted {
             Self::Upgradable(guard) => Ok(Self::Read(guard.downgrade())),
             Self::Write(guard) => Ok(Self::Read(guard.downgrade())),
             other => Err(other),
-        })
+        });
+        applies.then_some(Ok(()))
     }
 
     /// Replaces the guard. `convert` returns the guard as its error if it does not apply.
@@ -109,4 +133,11 @@ impl GrantedAccess {
         *self = converted.unwrap_or_else(|unchanged| unchanged);
         applies
     }
+}
+
+fn path_mode(guard: &PathGuard) -> AnyMode {
+    AnyMode::Path(match guard.guards()[0].mode() {
+        PathMode::Write => LockMode::Write,
+        PathMode::IntentRead | PathMode::IntentWrite | PathMode::Read => LockMode::Read,
+    })
 }

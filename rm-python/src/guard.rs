@@ -75,8 +75,8 @@ impl PyGuardHold {
     fn typed(&mut self, mode: &str) -> PyResult<(&mut dyn TypedGuard, AnyMode)> {
         let GrantedAccess::Typed(typed) = &mut self.granted else {
             return Err(UsageError::new_err(
-                "only the guard of a typed lock with a conflict table takes a mode; for an RwLock, \
-                 use upgrade() and downgrade()",
+                "only the guard of a typed lock with a conflict table takes a mode; for an RwLock \
+                 or a path, use upgrade() and downgrade()",
             ));
         };
         let to = typed.mode().sibling(mode).map_err(invalid)?;
@@ -99,7 +99,7 @@ impl Drop for PendingConversion {
     fn drop(&mut self) {
         if let Some(guard) = self.0.as_ref().map(Py::get) {
             let _ = guard.with_hold(|hold| {
-                hold.granted.cancel_conversion();
+                hold.granted.end_conversion();
                 guard.on_conversion(hold);
             });
         }
@@ -287,26 +287,26 @@ impl PyGuard {
         })?
     }
 
-    /// The name of the mode, or `None` for a semaphore or a path.
+    /// The name of the mode, or `None` for a semaphore.
     #[getter]
     fn mode(&self) -> PyResult<Option<&'static str>> {
         self.with_hold(|hold| hold.granted.mode().map(AnyMode::name))
     }
 
-    /// Turns a write or upgradable guard into a read guard, or the guard of a typed lock into one
-    /// with the weaker `mode`. No other holder can intervene.
+    /// Turns the guard of an `RwLock` or a path into a read guard, or the guard of a typed lock into
+    /// one with the weaker `mode`. No other holder can intervene.
     #[pyo3(signature = (mode = None))]
     fn downgrade(&self, mode: Option<&str>) -> PyResult<()> {
         self.with_hold(|hold| {
             let outcome = if let Some(mode) = mode {
                 let (typed, to) = hold.typed(mode)?;
                 typed.downgrade(to)
-            } else if hold.granted.downgrade() {
-                Ok(())
+            } else if let Some(outcome) = hold.granted.downgrade() {
+                outcome
             } else {
                 return Err(UsageError::new_err(
-                    "downgrade needs a write or upgradable guard of an RwLock, or the guard of a \
-                     typed lock and a mode",
+                    "downgrade needs a write or upgradable guard of an RwLock, the guard of a \
+                     path, or the guard of a typed lock and a mode",
                 ));
             };
             self.conclude(hold, "downgrade", outcome)
@@ -323,11 +323,14 @@ impl PyGuard {
         Self::conversion(this, "upgrade", PyCaller(thread, task), |hold| {
             if !hold.granted.start_upgrade(timeout) {
                 return Err(UsageError::new_err(
-                    "upgrade needs the guard of lock.upgradable_read(), because two upgrading \
-                     readers would deadlock",
+                    "upgrade needs the guard of lock.upgradable_read() or of a path, with no \
+                     other upgrade waiting",
                 ));
             }
-            Ok(AnyMode::ReadWrite(LockMode::Write))
+            Ok(match hold.granted.mode() {
+                Some(AnyMode::Path(_)) => AnyMode::Path(LockMode::Write),
+                _ => AnyMode::ReadWrite(LockMode::Write),
+            })
         })
     }
 

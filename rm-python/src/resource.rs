@@ -11,7 +11,7 @@ use rm_dlm::DlmType;
 use rm_node::internal::any_lock::AnyMode;
 use rm_process::Unpoisoned as _;
 use rm_rwlock::{LockMode, RwLock};
-use rm_types::{Lock, Semaphore};
+use rm_types::{Lock, PathLock, Semaphore};
 
 use crate::connection::{LazyClient, ProcessConnection};
 use crate::granted::GrantedAccess;
@@ -131,7 +131,14 @@ impl NamedResource {
             }
             RequestedAccess::Mode(mode @ AnyMode::SixModes(_)) => typed!(DlmType, mode),
             RequestedAccess::Mode(mode @ AnyMode::Declared(..)) => typed!(DeclaredType, mode),
-            RequestedAccess::Mode(mode @ (AnyMode::Path(_) | AnyMode::Units(_))) => {
+            RequestedAccess::Mode(AnyMode::Path(mode)) => {
+                let lock = PathLock::new(domain, self.name.as_bytes());
+                GrantedAccess::Path(match mode {
+                    LockMode::Read => granted!(lock.read(), lock.try_read()),
+                    _ => granted!(lock.write(), lock.try_write()),
+                })
+            }
+            RequestedAccess::Mode(mode @ AnyMode::Units(_)) => {
                 GrantedAccess::Other(mode.acquire(domain, &self.name, label, timeout).await?)
             }
             RequestedAccess::Units { units, total } => {

@@ -11,11 +11,13 @@ use std::time::Duration;
 use rm_core::credit::Level as _;
 use rm_core::modes::DeclaredType;
 use rm_core::resource::ResourceType;
-use rm_core::runtime::{AcquireError, Convert, Handle, Held, WaitMode};
+use rm_core::runtime::{AcquireError, Convert, Handle, Held};
 use rm_dlm::DlmType;
 use rm_node::internal::any_lock::{AnyGuard, AnyMode};
 use rm_types::OwnedLockGuard;
 use rm_types::request::Outcome as _;
+
+use crate::arguments::wait_mode;
 
 /// A guard of any lock type with a conflict table.
 pub(crate) trait TypedGuard: Send + Sync {
@@ -120,12 +122,8 @@ impl<T: TypedLockType> TypedGuard for TypedHold<T> {
         let isolated = held.isolate();
 
         let level = T::level_of(to, held.resource().capital());
-        let wait_mode = match timeout {
-            None => WaitMode::Forever,
-            Some(Duration::ZERO) => WaitMode::Try,
-            Some(timeout) => WaitMode::AtMost(timeout),
-        };
-        self.state = TypedState::Converting(held.into_convert(level).wait_mode(wait_mode), to);
+        let conversion = held.into_convert(level).wait_mode(wait_mode(timeout));
+        self.state = TypedState::Converting(conversion, to);
         isolated.inspect_err(|_| self.end_conversion())
     }
 

@@ -138,6 +138,76 @@ def test_path_lock_covers_the_paths_below_it(client, name):
         assert [is_granted(client.path_lock(it).read) for it in paths] == [False, False, True]
 
 
+def test_path_guard_upgrades_and_downgrades(client, name):
+    parent = client.path_lock(name)
+    with client.path_lock(f"{name}/a").read() as guard:
+        before = guard.fence
+        guard.upgrade(DEADLINE)
+        assert (guard.mode, is_granted(parent.read)) == ("write", False)
+        assert guard.fence > before
+
+        guard.downgrade()
+        assert (guard.mode, is_granted(parent.write)) == ("read", False)
+        assert is_granted(parent.read, DEADLINE)
+
+
+@pytest.mark.parametrize("timeout", [0, 0.05])
+def test_failed_path_upgrade_leaves_a_read_guard(client, name, timeout):
+    path = client.path_lock(f"{name}/a")
+    with path.read() as guard:
+        with path.read(), pytest.raises(rmlock.Timeout):
+            guard.upgrade(timeout)
+        assert (guard.mode, is_granted(path.write)) == ("read", False)
+        assert is_granted(client.path_lock(name).read, DEADLINE)
+
+
+def test_canceled_path_upgrade_leaves_a_read_guard(client, name):
+    path = client.path_lock(f"{name}/a")
+
+    async def main():
+        async with path.read() as guard:
+            with path.read(), pytest.raises(asyncio.TimeoutError):
+                await asyncio.wait_for(guard.upgrade_async(), 0.05)
+            assert (guard.mode, is_granted(path.write)) == ("read", False)
+            assert is_granted(client.path_lock(name).read, DEADLINE)
+
+    asyncio.run(main())
+
+
+def test_second_of_two_path_upgrades_is_refused(client, name):
+    path = client.path_lock(f"{name}/a")
+    with ThreadPoolExecutor() as pool, path.read() as first:
+        with path.read() as second:
+            upgrade = pool.submit(first.upgrade)
+            until(lambda: not is_granted(path.read))
+            assert first.is_valid()
+            with pytest.raises(rmlock.Refused, match="deadlock"):
+                second.upgrade(DEADLINE)
+        upgrade.result(DEADLINE)
+
+
+def test_release_ends_a_waiting_path_upgrade(client, name):
+    path = client.path_lock(f"{name}/a")
+    guard = path.read().acquire()
+    with ThreadPoolExecutor() as pool, path.read():
+        upgrade = pool.submit(guard.upgrade)
+        until(lambda: not is_granted(path.read))
+        guard.release()
+        assert isinstance(upgrade.exception(DEADLINE), rmlock.UsageError)
+    assert is_granted(client.path_lock(name).write, DEADLINE)
+
+
+def test_conversion_waits_behind_a_request_that_its_hold_does_not_block(client, name):
+    lock = client.typed_lock(name, "dlm")
+    with ThreadPoolExecutor() as pool:
+        with lock.request("CW"):
+            backup = pool.submit(is_granted, partial(lock.request, "PR"), DEADLINE)
+            until(lambda: not is_granted(partial(lock.request, "CW")))
+            with lock.request("CR") as guard, pytest.raises(rmlock.Timeout):
+                guard.convert("CW", timeout=0)
+        assert backup.result()
+
+
 @pytest.fixture(params=["server", "local"])
 def typed_client(request, tmp_path):
     (file := tmp_path / "types.toml").write_text(TYPES)

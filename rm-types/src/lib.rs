@@ -55,7 +55,7 @@
 //! | `resource::<T>`, path lock, six-mode lock | yes | yes | yes |
 //! | Semaphore, byte range, ID range, sequence | yes | yes | yes |
 //! | `convert`, and `upgrade` of a byte range | the guard's | yes | |
-//! | `upgrade` of a read-write lock | the guard's | the guard's | |
+//! | `upgrade` of a read-write lock or a path | the guard's | the guard's | |
 //! | Counter (except for `flush`), object transaction | yes | | |
 //! | Operation | its name | | |
 //! | Snapshot, file lock | | | |

@@ -96,6 +96,7 @@ fn futures_can_move_between_threads(client: rm_net::Client) -> impl Send {
             .or_release()
             .await;
         client.byte_range("a").read(..).await?.upgrade(..).await;
+        client.path_lock("a").read().await?.upgrade().await;
         client
             .dlm_lock("a")
             .lock(Mode::Pr)

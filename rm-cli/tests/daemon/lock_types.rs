@@ -6,6 +6,7 @@ use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, objects};
 use rm_test_support::net::connect;
 use rm_test_support::process::{Running, code, stderr, stdout};
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -233,6 +234,36 @@ async fn guard_of_a_path_names_the_mode_of_a_waiting_reader_of_the_root() {
     let writer = client.path_lock("top").write().await.expect("free");
     let _reader = tokio::spawn(client.path_lock("/").read());
     assert_eq!(writer.wanted().await.expect("valid").mode, "Read");
+}
+
+#[tokio::test]
+async fn why_shows_the_upgrade_of_a_path_as_a_conversion() {
+    let server = Daemon::start();
+    let client = connect(&server.address, "client").await;
+    let reader = client.path_lock("top").read().await.expect("free");
+    let mut guard = client.path_lock("top").read().await.expect("shared");
+    let _upgrade = tokio::spawn(async move { guard.upgrade().await });
+    reader.wanted().await.expect("valid");
+
+    wait_until("the conversion is shown", || {
+        stdout(&server.run(&["why", "top"])).contains("waits to convert to Write")
+    });
+}
+
+#[tokio::test]
+async fn upgrade_of_a_path_needs_the_right_to_write() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let rules = "[[allow]]\nwho = ['*']\nwhat = ['read']\ntypes = ['path']";
+    let (server, _, _dir) = server(&["--rules", &file(&dir, "rules.toml", rules)]);
+    let client = connect(&server.address, "client").await;
+
+    for path in ["top", "top/a"] {
+        let mut guard = client.path_lock(path).read().await.expect("allowed");
+        let outcome = guard.upgrade().await;
+        let is_denied = matches!(outcome, Err(rm_net::AcquireError::NotAllowed { .. }));
+        assert!(is_denied, "{path}: {outcome:?}");
+        assert!(guard.is_valid());
+    }
 }
 
 #[test]

@@ -121,9 +121,10 @@ async def wait_lost_async(self: Guard, timeout: Seconds | None = None) -> bool:
 
 
 def upgrade(self: Guard, timeout: Seconds | None = None) -> None:
-    """Waits for the other readers, and turns this upgradable guard into a write guard.
+    """Waits for the other readers, and turns an upgradable or path guard into a write guard.
 
-    After a timeout or a cancellation, the guard is still upgradable.
+    After a timeout or a cancellation, the guard can still be upgraded. Raises `Refused` if the
+    upgrades of overlapping paths wait for each other.
     """
     wait(self._upgrade(_thread.get_ident(), 0, timeout))
 

@@ -177,7 +177,7 @@ class Guard:
         """The fencing token, which is higher than that of every earlier conflicting holder."""
     @property
     def mode(self) -> str | None:
-        """The name of the mode, or `None` for a semaphore or a path."""
+        """The name of the mode, or `None` for a semaphore."""
     def release(self) -> None:
         """Releases the lock without waiting. Raises `Lost` if the lock was lost."""
     def is_valid(self) -> bool:
@@ -185,13 +185,13 @@ class Guard:
     def check(self) -> None:
         """Raises `Lost` if the lock was lost, and keeps the guard."""
     def upgrade(self, timeout: Seconds | None = None) -> None:
-        """Waits for the other readers, and turns this upgradable guard into a write guard."""
+        """Waits for the other readers, and turns an upgradable or path guard into a writer's."""
     async def upgrade_async(self, timeout: Seconds | None = None) -> None: ...
     def convert(self, mode: str, timeout: Seconds | None = None) -> None:
         """Changes the guard of a typed lock to `mode`, and waits for conflicting holders."""
     async def convert_async(self, mode: str, timeout: Seconds | None = None) -> None: ...
     def downgrade(self, mode: str | None = None) -> None:
-        """Turns an RwLock's guard into a read guard, or gives a typed lock the weaker `mode`."""
+        """Gives an RwLock or a path read access, or a typed lock the weaker `mode`."""
     def valid_for(self) -> float:
         """Returns the seconds for which the guard stays valid if the lease is not renewed."""
     def read_again(self) -> Guard:

@@ -9,6 +9,7 @@ mod local_queues;
 mod many_ranges;
 mod notices;
 mod numbers;
+mod path_upgrades;
 mod paths;
 mod pool_example;
 mod random_tables;

@@ -17,6 +17,7 @@ mod blocks;
 mod conversions;
 mod deadlocks;
 mod idle_recalls;
+mod paths;
 mod rw_lock;
 mod rw_variants;
 mod semaphore;

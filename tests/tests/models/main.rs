@@ -8,6 +8,7 @@ mod model_local;
 mod model_mutexes;
 mod model_outages;
 mod model_parking_lot;
+mod model_paths;
 mod model_published;
 mod model_races;
 mod model_search;

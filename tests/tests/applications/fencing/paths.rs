@@ -79,6 +79,10 @@ enum Task {
     Append(&'static str),
     /// Loads and writes.
     Increment(&'static str),
+    /// Loads under a read guard, upgrades, and writes.
+    Compact(&'static str),
+    /// Like `Cache`, under a write guard that has been downgraded.
+    DowngradeAndCache(&'static str),
     /// Loads under a read guard. The value must stay current while the guard is valid.
     Cache(&'static str),
     /// Loads under a read guard.
@@ -87,10 +91,17 @@ enum Task {
 
 impl Task {
     async fn run(self, node: Node, tree: Shared<Tree>) -> Outcome {
-        let guard = match self {
-            Self::Append(path) | Self::Increment(path) => node.path_lock(path).write().await?,
-            Self::Cache(path) | Self::Load(path) => node.path_lock(path).read().await?,
+        let mut guard = match self {
+            Self::Append(path) | Self::Increment(path) | Self::DowngradeAndCache(path) => {
+                node.path_lock(path).write().await?
+            }
+            Self::Cache(path) | Self::Compact(path) | Self::Load(path) => {
+                node.path_lock(path).read().await?
+            }
         };
+        if let Self::DowngradeAndCache(_) = self {
+            guard.downgrade()?;
+        }
 
         let fences = guard.fences();
         let loaded = match self {
@@ -98,13 +109,17 @@ impl Task {
             _ => Some(tree.send_update(|tree| tree.load(fences)).await),
         };
 
+        if let Self::Compact(_) = self {
+            guard.upgrade().await?;
+        }
+
         match self {
-            Self::Append(_) | Self::Increment(_) => {
+            Self::Append(_) | Self::Compact(_) | Self::Increment(_) => {
                 let fences = guard.fences();
                 let written = tree.send_update(move |tree| tree.append(fences, loaded));
                 require_stale(written.await, || guard.is_valid())?;
             }
-            Self::Cache(_) => {
+            Self::Cache(_) | Self::DowngradeAndCache(_) => {
                 let is_current = loaded == Some(tree.read_async(|tree| tree.count).await);
                 assert!(is_current || !guard.is_valid(), "{STALE_CACHE}");
             }
@@ -170,4 +185,26 @@ fn intention_rejects_no_writer_of_an_unrelated_path() {
     let scenario = pair([Task::Append("a"), Task::Load("b")]);
     assert_passes(scenario, Rule::Guide);
     assert_fails(scenario, Rule::IntentionsRaiseTheMark, REJECTED_HOLDER);
+}
+
+#[test]
+fn upgrade_loses_no_write_of_an_overlapping_path() {
+    for paths in [["a", "a"], ["/", "a"], ["a", "/"]] {
+        let scenario = pair([Task::Append(paths[0]), Task::Compact(paths[1])]);
+        assert_passes(scenario, Rule::Guide);
+        assert_fails(scenario, Rule::LoadsKeepTheMarks, LOST_WRITE);
+    }
+}
+
+#[test]
+fn reader_of_an_ancestor_rejects_no_upgraded_guard() {
+    let scenario = pair([Task::Compact("a"), Task::Load("/")]);
+    assert_passes(scenario, Rule::Guide);
+}
+
+#[test]
+fn downgraded_guard_caches_no_stale_value() {
+    let scenario = pair([Task::Append("/"), Task::DowngradeAndCache("a")]);
+    assert_passes(scenario, Rule::Guide);
+    assert_fails(scenario, Rule::LoadsKeepTheMarks, STALE_CACHE);
 }
