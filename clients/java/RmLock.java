@@ -804,7 +804,7 @@ public final class RmLock implements AutoCloseable {
       String type = "Content-Type: application/json\r\nContent-Length: " + body.length() + "\r\n";
       byte[] bytes = (head + type + "\r\n" + body).getBytes(StandardCharsets.US_ASCII);
 
-      Exchange exchange = new Exchange(ByteBuffer.wrap(bytes), done);
+      Exchange exchange = new Exchange(ByteBuffer.wrap(bytes), method.equals("GET"), done);
       LOOP.schedule(0, () -> exchange.start(address, limit));
       return exchange;
     }
@@ -813,6 +813,8 @@ public final class RmLock implements AutoCloseable {
   /** A request in flight. Only the thread of the event loop calls its methods. */
   private static final class Exchange {
     private final ByteBuffer request;
+    /** Whether the request is a query. Other requests have their own retry loops. */
+    private final boolean isQuery;
     /** The validity counts from before the request. */
     private final long sent = now();
     /** The receiver of the outcome, or null once it has handled one. */
@@ -821,8 +823,9 @@ public final class RmLock implements AutoCloseable {
     private Task timeout;
     private EventLoop.Connection connection;
 
-    Exchange(ByteBuffer request, Consumer<Answer> done) {
+    Exchange(ByteBuffer request, boolean isQuery, Consumer<Answer> done) {
       this.request = request;
+      this.isQuery = isQuery;
       this.done = done;
     }
 
@@ -833,7 +836,18 @@ public final class RmLock implements AutoCloseable {
       if (timeout == null) {
         timeout = LOOP.schedule(sent + limit - now(), this::timeOut);
       }
-      if (connection == null) {
+      connect(address);
+    }
+
+    /** Sends the request again on another connection. The timeout continues. */
+    void repeat(SocketAddress address) {
+      request.rewind();
+      connection = null;
+      LOOP.schedule(0, () -> connect(address));
+    }
+
+    private void connect(SocketAddress address) {
+      if (done != null && connection == null) {
         connection = LOOP.connect(address);
         connection.exchange = this;
         connection.advance();
@@ -1004,6 +1018,8 @@ public final class RmLock implements AutoCloseable {
       private SocketChannel channel;
       /** The exchange in progress, or null while the connection is idle. */
       private Exchange exchange;
+      /** Whether the connection has completed an exchange. */
+      private boolean isReused;
 
       Connection(SocketAddress address) {
         this.address = address;
@@ -1029,7 +1045,14 @@ public final class RmLock implements AutoCloseable {
         } catch (IOException | RuntimeException | OutOfMemoryError error) {
           Exchange failed = exchange;
           abandon(failed);
-          if (failed != null) {
+          if (failed == null) {
+            return;
+          }
+
+          // The agent may close an idle connection just as a request reuses it.
+          if (failed.isQuery && isReused && received.size() == 0) {
+            failed.repeat(address);
+          } else {
             failed.finish(Answer.missing(error.toString()));
           }
         }
@@ -1072,6 +1095,7 @@ public final class RmLock implements AutoCloseable {
           abandon(finished);
         } else {
           exchange = null;
+          isReused = true;
           received.reset();
           idle.get(address).push(this);
         }

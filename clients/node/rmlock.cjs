@@ -403,22 +403,36 @@ function call(agent, method, path, body, limit, { signal, isBackground } = {}) {
   const text = JSON.stringify(body) ?? "";
   const headers = { "Content-Type": "application/json", "Content-Length": Buffer.byteLength(text) };
   const pool = method === "PUT" ? starts : connections;
+  // Other requests have their own retry loops.
+  let mayRepeat = method === "GET";
   let sent;
 
   return abortable(signal, (resolve, reject) => {
     const request = http.request({ ...agent, method, path, headers, agent: pool });
     const timer = setTimeout(() => fail(new Error("timed out")), limit).unref();
-    const fail = (error) => {
+    const close = () => {
+      mayRepeat = false;
       clearTimeout(timer);
       request.destroy();
+    };
+    const fail = (error) => {
+      close();
       reject(new LockError("network", `no answer from the agent: ${error.message || error.code}`));
     };
+
+    // The agent may close an idle connection just as this request reuses it.
+    request.on("error", (error) => {
+      if (!mayRepeat || !request.reusedSocket) return fail(error);
+      close();
+      resolve(call(agent, method, path, body, limit, { signal, isBackground }));
+    });
 
     request.once("socket", (socket) => {
       sent = now(); // The validity counts from before the request is written.
       if (isBackground) socket.unref();
     });
-    request.on("error", fail).once("response", (response) => {
+    request.once("response", (response) => {
+      mayRepeat = false;
       let received = "";
       response.setEncoding("utf8").on("data", (chunk) => (received += chunk));
       response.on("error", fail).once("end", () => {
@@ -428,7 +442,7 @@ function call(agent, method, path, body, limit, { signal, isBackground } = {}) {
       });
     });
     request.end(text);
-    return () => request.destroy();
+    return close;
   });
 }
 

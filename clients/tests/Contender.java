@@ -4,6 +4,7 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Random;
 import java.util.Scanner;
 import java.util.concurrent.CompletableFuture;
@@ -33,6 +34,7 @@ public final class Contender {
         case "contend" -> contender.contend();
         case "follow" -> contender.follow();
         case "many" -> contender.many();
+        case "writer" -> contender.writer();
         default -> contender.request(arguments[0]);
       }
     } catch (RmLock.BusyException busy) {
@@ -161,13 +163,18 @@ public final class Contender {
     return told;
   }
 
+  private static void print(Optional<RmLock.Writer> writer) {
+    System.out.println(writer.map(found -> found.fence() + " " + found.label()).orElse("none"));
+  }
+
+  private void writer() throws IOException, InterruptedException {
+    for (int query = 0; query < 3; query++) {
+      print(client().writer(name));
+    }
+  }
+
   private void follow() throws IOException, InterruptedException {
-    client()
-        .follow(
-            name,
-            writer ->
-                System.out.println(
-                    writer.map(found -> found.fence() + " " + found.label()).orElse("none")));
+    client().follow(name, Contender::print);
   }
 
   private void many() throws IOException, InterruptedException {

@@ -12,6 +12,7 @@ A participant takes a command, an address, a lock name and settings of the form 
     many      takes `count` locks, prints "held COUNT", waits for a line of input, releases them all
               and prints "kept COUNT"
     queue     (Go) makes `count` requests, which hold the lock in turn, and prints "served COUNT"
+    writer    queries the writer three times, and prints "FENCE LABEL" or "none" each time
     follow    prints "FENCE LABEL" or "none" for each writer
     contend   takes the lock forever. While it holds the lock, it prints
               "held MODE FENCE NOW VALID_FOR", and "end NOW" before the release

@@ -76,10 +76,15 @@ async function request() {
   await hold.release();
 }
 
+const printWriter = (writer) => print(writer ? `${writer.fence} ${writer.label}` : "none");
+
+async function writer() {
+  const client = new rmlock.Client({ address });
+  for (let query = 0; query < 3; query++) printWriter(await client.writer(name));
+}
+
 async function follow() {
-  for await (const writer of new rmlock.Client({ address }).follow(name)) {
-    print(writer ? `${writer.fence} ${writer.label}` : "none");
-  }
+  for await (const writer of new rmlock.Client({ address }).follow(name)) printWriter(writer);
 }
 
 async function many() {
@@ -93,7 +98,7 @@ async function many() {
 }
 
 try {
-  await ({ contend, follow, many }[command] ?? request)();
+  await ({ contend, follow, many, writer }[command] ?? request)();
   print("released");
 } catch (error) {
   if (error.name === "TimeoutError") print("canceled");

@@ -158,14 +158,27 @@ func once() error {
 	return hold.Release()
 }
 
-func follow() error {
-	return client.Follow(context.Background(), name, func(writer *rmlock.Writer) {
-		if writer == nil {
-			fmt.Println("none")
-		} else {
-			fmt.Println(writer.Fence, writer.Label)
+func printWriter(writer *rmlock.Writer) {
+	if writer == nil {
+		fmt.Println("none")
+	} else {
+		fmt.Println(writer.Fence, writer.Label)
+	}
+}
+
+func writer() error {
+	for query := 0; query < 3; query++ {
+		found, err := client.Writer(context.Background(), name)
+		if err != nil {
+			return err
 		}
-	})
+		printWriter(found)
+	}
+	return nil
+}
+
+func follow() error {
+	return client.Follow(context.Background(), name, printWriter)
 }
 
 // each runs work concurrently for each index, and returns the number of successes.
@@ -217,7 +230,7 @@ func main() {
 	for command == "contend" {
 		contend()
 	}
-	run := map[string]func() error{"follow": follow, "many": many, "queue": queue}[command]
+	run := map[string]func() error{"follow": follow, "many": many, "queue": queue, "writer": writer}[command]
 	if run == nil {
 		run = once
 	}
