@@ -239,7 +239,8 @@ impl Counter {
     /// Limits how long each call waits for the server and for other users of the counter.
     ///
     /// A call that waits longer changes nothing. It fails with [`AcquireError::Timeout`], or with
-    /// [`AcquireError::Unavailable`] if no server could decide. By default there is no limit.
+    /// [`AcquireError::Unavailable`] if no server could decide. By default there is no limit. With
+    /// zero, each call is a try, which fails with [`AcquireError::Busy`] if the counter is in use.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.wait_mode = WaitMode::AtMost(timeout);

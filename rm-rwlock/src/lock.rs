@@ -44,10 +44,8 @@ use crate::request::{
 ///
 /// # Differences from a local lock
 ///
-/// - **A zero timeout is not a try.** The request does not wait for the server's answer, so it can
-///   fail on a free lock that this node has not cached.
-/// - **A try can fail while an older try is being decided,** even if the older try then fails too.
-///   Use a short timeout if a request must fail only because of a lasting conflict.
+/// A try can fail while an older try is being decided, even if the older try then fails too.
+/// Use a short timeout if a request must fail only because of a lasting conflict.
 ///
 /// # Examples
 ///

@@ -18,8 +18,6 @@ use crate::remote::wait_limit::CommandWait;
 
 /// How long to wait for the server to acknowledge the new value.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
-/// Shortest timeout of a request. A timeout of zero would not wait for the server's answer.
-const WAIT_MIN: Duration = Duration::from_millis(1);
 
 /// The value of a counter.
 #[derive(JsonSchema, Serialize)]
@@ -47,7 +45,7 @@ pub(crate) async fn run(
     let mut signals = Signals::listen(&ENDING)?;
     let mut counter = client.counter(name).width(args.bits);
     if let Some(wait) = limit.for_request() {
-        counter = counter.timeout(wait.max(WAIT_MIN));
+        counter = counter.timeout(wait);
     }
     let counted = tokio::select! {
         biased;
@@ -88,7 +86,7 @@ async fn count(counter: &Counter, args: &CounterArgs) -> Result<u128, CounterErr
 fn failure(args: &CounterArgs, error: &CounterError) -> Failure {
     let name = format!("counter '{}'", readable(args.name.as_bytes()));
     match error {
-        CounterError::Acquire(AcquireError::Timeout { .. }) => {
+        CounterError::Acquire(AcquireError::Busy { .. } | AcquireError::Timeout { .. }) => {
             let waited = duration(args.wait.unwrap_or_default());
             let error = format!("{name}: not available within {waited}; nothing was changed");
             Failure::new(Exit::NOT_DONE, error)

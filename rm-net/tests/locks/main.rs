@@ -18,6 +18,7 @@ mod tables;
 mod type_mismatch;
 mod types;
 mod writers;
+mod zero_timeouts;
 
 #[path = "../../examples/journal/mod.rs"]
 mod journal;

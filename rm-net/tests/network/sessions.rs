@@ -1,7 +1,7 @@
 //! Tests of a server and clients over real sockets, in one process.
 
 use std::future::IntoFuture as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, EntryKind, Query};
@@ -60,7 +60,7 @@ async fn error_does_not_claim_that_a_borrower_holds_the_lock() {
     // The timeout must end before the client answers the recall.
     proxy.set(Cable::Deaf);
     let request = cluster.server.rw_lock("x").write_owned();
-    let error = request.timeout(Duration::ZERO).await.expect_err("lent");
+    let error = request.deadline(Instant::now()).await.expect_err("lent");
     assert!(
         error.to_string().ends_with(": held or cached by a"),
         "{error}"

@@ -317,7 +317,6 @@ async fn ask(
         .iter()
         .map(|name| LockSpec::new(name.as_bytes(), mode));
     let request = match wait {
-        Some(Duration::ZERO) => client.try_lock_all(named),
         Some(wait) => client.lock_all(named).timeout(wait),
         None => client.lock_all(named),
     };

@@ -97,9 +97,12 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         }
     }
 
-    /// Sets a timeout, measured from the first poll. It has no effect on a `try` request.
+    /// Sets a timeout, measured from the first poll. It has no effect on a `try` request. A zero
+    /// timeout makes the request a try.
     pub const fn timeout(mut self, timeout: Duration) -> Self {
-        if !matches!(self.ask.patience, WaitMode::Try) {
+        if timeout.is_zero() {
+            self.ask.patience = WaitMode::Try;
+        } else if !matches!(self.ask.patience, WaitMode::Try) {
             self.ask.patience = WaitMode::AtMost(timeout);
         }
         self

@@ -334,11 +334,10 @@ impl AnyMode {
     ) -> Result<Box<dyn AnyGuard>, AcquireError> {
         // The requests have the same options, but no common trait.
         macro_rules! acquire {
-            ($waiting:expr, $trying:expr) => {{
+            ($request:expr) => {{
                 let request = match timeout {
-                    Some(Duration::ZERO) => $trying,
-                    Some(timeout) => $waiting.timeout(timeout),
-                    None => $waiting,
+                    Some(timeout) => $request.timeout(timeout),
+                    None => $request,
                 };
                 Box::new(
                     request
@@ -352,32 +351,32 @@ impl AnyMode {
             Self::ReadWrite(mode) => {
                 let lock = RwLock::new(domain, name.as_bytes());
                 match mode {
-                    LockMode::Read => acquire!(lock.read_owned(), lock.try_read_owned()),
-                    _ => acquire!(lock.write_owned(), lock.try_write_owned()),
+                    LockMode::Read => acquire!(lock.read_owned()),
+                    _ => acquire!(lock.write_owned()),
                 }
             }
             Self::SixModes(mode) => {
                 let lock = DlmLock::new(domain, name.as_bytes());
-                acquire!(lock.lock_owned(mode), lock.try_lock_owned(mode))
+                acquire!(lock.lock_owned(mode))
             }
             Self::Path(mode) => {
                 let lock = PathLock::new(domain, name.as_bytes());
                 match mode {
-                    LockMode::Read => acquire!(lock.read(), lock.try_read()),
-                    _ => acquire!(lock.write(), lock.try_write()),
+                    LockMode::Read => acquire!(lock.read()),
+                    _ => acquire!(lock.write()),
                 }
             }
             Self::Declared(declared, mode) => {
                 let lock = Lock::<DeclaredType>::of_type(domain, declared.id(), name);
                 let level = declared.level(mode);
-                acquire!(lock.acquire_owned(level), lock.try_acquire_owned(level))
+                acquire!(lock.acquire_owned(level))
             }
             Self::Units(units) => {
                 let why = "the name of a semaphore must end with its capacity";
                 let (name, capacity) =
                     SemaphoreType::split(name).ok_or(AcquireError::BadRequest { why })?;
                 let pool = Semaphore::new(domain, name, capacity.get());
-                acquire!(pool.acquire_owned(units), pool.try_acquire_owned(units))
+                acquire!(pool.acquire_owned(units))
             }
         })
     }

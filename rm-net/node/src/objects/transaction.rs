@@ -274,7 +274,7 @@ impl ObjectTransaction {
     }
 
     /// Sets how long the transaction may wait to lock its objects. The default is 5 seconds, and
-    /// the maximum is 10 minutes.
+    /// the maximum is 10 minutes. A zero timeout acts as [`no_wait`](Self::no_wait).
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -282,7 +282,9 @@ impl ObjectTransaction {
 
     /// Sets the timeout to the time that remains until `deadline`.
     pub fn deadline(self, deadline: std::time::Instant) -> Self {
-        self.timeout(deadline.saturating_duration_since(std::time::Instant::now()))
+        // A past deadline must not become a zero timeout, which waits for the servers' answers.
+        let left = deadline.saturating_duration_since(std::time::Instant::now());
+        self.timeout(left.max(Duration::from_nanos(1)))
     }
 
     /// Sets a label that operators see while the transaction is in flight. It is truncated to 128
@@ -384,7 +386,7 @@ impl ObjectTransaction {
             id: Some(wire::id_out(self.id)),
             home: server.map(wire::server_id_out).unwrap_or_default(),
             parts: self.steps.iter().map(part).collect(),
-            is_impatient: self.is_impatient,
+            is_impatient: self.is_impatient || self.timeout.is_zero(),
             within_nanos: u64::try_from(within.as_nanos()).unwrap_or(u64::MAX).max(1),
             label: self.label.to_string(),
             needs_confirmation: self.locks.iter().any(|(_, hold)| hold.needs_check()),

@@ -1,7 +1,7 @@
 //! Which holders a timeout names while its queue moves.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rm_core::runtime::{AcquireError, BlockerKind};
 use rm_rwlock::RwLock;
@@ -284,6 +284,6 @@ fn timeout_names_an_older_request_of_its_own_node_once() {
 fn timeout_says_that_the_holder_is_unknown() {
     let net = Net::new(&[0, 0], 1);
     let _guard = net.granted(lock(&net, 1).write_owned());
-    let error = net.denied(lock(&net, 2).write_owned().timeout(Duration::ZERO));
+    let error = net.denied(lock(&net, 2).write_owned().deadline(Instant::now()));
     assert!(error.to_string().ends_with("holder is unknown"), "{error}");
 }

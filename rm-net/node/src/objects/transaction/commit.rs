@@ -10,7 +10,7 @@ use std::time::Duration;
 use rm_txn::{Operation, ServerId, TransactionId};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Committed, ObjectTransaction, TransactionEnd};
+use super::{Committed, ObjectTransaction, TIMEOUT, TransactionEnd};
 use crate::objects::client::ObjectServerLink;
 use crate::objects::error::CommitError;
 use crate::objects::fencing;
@@ -28,9 +28,14 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs `transaction` until its outcome is known or its timeout expires.
 pub(super) async fn commit(transaction: ObjectTransaction) -> Result<TransactionEnd, CommitError> {
+    // A try still needs time to reach the servers.
+    let timeout = match transaction.timeout {
+        Duration::ZERO => TIMEOUT,
+        timeout => timeout,
+    };
     let mut commit = CommitProgress {
         node: transaction.coordinator_node(),
-        until: Instant::now() + transaction.timeout,
+        until: Instant::now() + timeout,
         transaction: &transaction,
         asked: None,
         may_commit: false,
