@@ -119,7 +119,13 @@ impl FileRequest {
     ///
     /// Returns [`Busy`](FileLockError::Busy) or [`Timeout`](FileLockError::Timeout) if the lock is
     /// not available in time, and another [`FileLockError`] if the file cannot be locked.
+    ///
+    /// # Panics
+    ///
+    /// Panics in a tokio task. Await the request there, or call this method in `spawn_blocking`.
+    #[track_caller]
     pub fn blocking(self) -> Result<FileGuard, FileLockError> {
+        rm_process::assert_may_block();
         if self.is_try() {
             return self.finish();
         }

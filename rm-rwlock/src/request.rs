@@ -222,8 +222,6 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     /// Makes the request and blocks the current thread until it completes. This needs no async
     /// runtime, because the thread is woken directly when the lock is granted.
     ///
-    /// For a process-local lock from `RwLock::default`, calling this in any tokio task panics.
-    ///
     /// # Examples
     ///
     /// ```
@@ -248,12 +246,9 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     ///
     /// # Panics
     ///
-    /// Panics if called in a task of the runtime that drives the client (see `without_thread`),
-    /// because the response could never be read.
-    ///
-    /// In an async task that does not drive the client, this method blocks every task on the
-    /// thread, possibly including the one that must release the resource. Await the request
-    /// instead, or call this method in `spawn_blocking`.
+    /// Panics in a tokio task, including an async `main`, because blocking could stall the task
+    /// that must release the lock. Await the request there, or call this method in
+    /// `spawn_blocking`.
     #[track_caller]
     pub fn blocking(self) -> Result<Guard<M, R>, AcquireError> {
         self.assert_may_block();

@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use rm_net::Node;
+use rm_file::FileLock;
+use rm_net::objects::Object;
+use rm_net::{Client, Node};
 use rm_rwlock::guarded::{DataGuard, DataReadGuard, Guarded};
 use rm_rwlock::{AcquireError, RwLock};
-use rm_test_support::net::TIMEOUT;
+use rm_test_support::net::{Cluster, TIMEOUT};
 use tokio::time::timeout;
 
 /// A duration that is long enough for a few thousand requests.
@@ -131,9 +133,38 @@ async fn blocking_on_the_nodes_own_runtime_panics_with_advice() {
 }
 
 #[tokio::test]
-async fn repeated_blocking_calls_are_served_by_the_library_thread() {
+async fn blocking_in_a_task_panics_with_advice_if_the_client_has_its_own_thread() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client("a").await;
+    let object = Object::new("n1", b"x").expect("a name");
+    let file = FileLock::new(cluster.dir.path().join("lock"));
+    let calls: [&dyn Fn(); 6] = [
+        &|| drop(client.rw_lock("x").write().blocking()),
+        &|| drop(client.path_lock("x").write().blocking()),
+        &|| drop(client.snapshot([&object]).blocking()),
+        &|| drop(client.transaction().put(&object, b"1").blocking()),
+        &|| drop(Client::connect(&cluster.endpoint).blocking()),
+        &|| drop(file.write().blocking()),
+    ];
+
+    for call in calls {
+        let panic = catch_unwind(AssertUnwindSafe(call)).expect_err("blocking should panic");
+        let text = panic.downcast_ref::<&str>().expect("a string");
+        assert!(text.contains("spawn_blocking"), "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn blocking_is_allowed_in_block_in_place() {
     let lock = Node::in_process().rw_lock("x");
-    assert!((0..10_000).all(|_| lock.write().blocking().is_ok()));
+    assert!(tokio::task::block_in_place(|| lock.write().blocking()).is_ok());
+}
+
+#[tokio::test]
+async fn other_executor_in_a_task_outlasts_the_scheduling_budget() {
+    let lock = Node::in_process().rw_lock("x");
+    let write = || rm_core::runtime::block_on(lock.write().into_future());
+    assert!((0..10_000).all(|_| write().is_ok()));
 }
 
 #[tokio::test]

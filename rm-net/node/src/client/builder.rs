@@ -432,11 +432,17 @@ impl ConnectRequest {
     ///
     /// Fails in the same cases as awaiting the request, and after
     /// [`without_thread`](ClientBuilder::without_thread).
+    ///
+    /// # Panics
+    ///
+    /// Panics in a tokio task. Await the request there, or call this method in `spawn_blocking`.
+    #[track_caller]
     pub fn blocking(self) -> Result<Client, ConnectError> {
         if !self.has_thread {
             let why = "`blocking` cannot be combined with `without_thread`; await the request";
             return Err(ConnectError::NoThread { why: why.into() });
         }
+        rm_process::assert_may_block();
         rm_core::runtime::block_on(self)
     }
 }

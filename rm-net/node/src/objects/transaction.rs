@@ -307,7 +307,13 @@ impl ObjectTransaction {
     /// # Errors
     ///
     /// Fails in the same cases as awaiting the transaction.
+    ///
+    /// # Panics
+    ///
+    /// Panics in a tokio task. Await the request there, or call this method in `spawn_blocking`.
+    #[track_caller]
     pub fn blocking(self) -> Result<Committed, CommitError> {
+        rm_process::assert_may_block();
         rm_core::runtime::block_on(self.into_future())
     }
 

@@ -140,7 +140,7 @@ impl OperationRequest {
     ///
     /// # Panics
     ///
-    /// Panics if called in a task of the runtime that drives the client (see `without_thread`).
+    /// Panics in a tokio task. Await the request there, or call this method in `spawn_blocking`.
     #[track_caller]
     pub fn blocking(self) -> Result<Operation, BeginError> {
         self.client.domain().assert_may_block();
