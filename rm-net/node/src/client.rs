@@ -135,6 +135,7 @@ impl Client {
     ///
     /// - Unless you add an [endpoint](ClientBuilder::endpoint), the client uses the comma-separated
     ///   addresses in `RM_ENDPOINTS`, or else this machine's agent, or else [`DEFAULT_ENDPOINT`].
+    ///   The search for an agent continues until the client's first session.
     /// - Unless you configure TLS, the client uses the files in `RM_TLS_CA`, `RM_TLS_CERT` and
     ///   `RM_TLS_KEY`, and the name in `RM_TLS_SERVER_NAME`. This needs the feature `tls` or
     ///   `tls-no-provider`.

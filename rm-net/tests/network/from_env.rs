@@ -1,5 +1,7 @@
 //! Tests of the recommended constructor.
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::time::Duration;
 
 use rm_net::{AcquireError, Client, LockSpec, Node, TlsConfig, TlsFiles};
@@ -33,6 +35,25 @@ async fn client_starts_before_its_server() {
         .data_dir(dir.path().join("data"));
     let _server = server.start().await.expect("started");
     assert!(within("the grant", lock.write()).await.is_ok());
+}
+
+#[tokio::test]
+#[allow(clippy::print_stderr, reason = "a skipped test says so")]
+async fn client_finds_an_agent_that_starts_later() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let Some(mut service) = Process::isolated_service(dir.path()) else {
+        return eprintln!("skipped: this user cannot create namespaces");
+    };
+    service.heard::<String>("started").await;
+
+    let cluster = Cluster::start().await;
+    let sockets = dir.path().join("rm");
+    let created = DirBuilder::new().mode(0o700).create(&sockets);
+    created.expect("a directory");
+    let address = format!("unix:{}/agent.sock", sockets.display());
+    let agent = Node::builder().listen(address).creditor(&cluster.endpoint);
+    let _agent = agent.start().await.expect("started");
+    assert_eq!(service.heard::<String>("outcome").await, "done");
 }
 
 #[tokio::test]

@@ -9,13 +9,14 @@ use tokio::sync::watch;
 
 use super::{Client, ClientBackend, ClientSessions};
 use crate::error::ConnectError;
+use crate::transport::discovery::Endpoints;
 use crate::upstream::supervisor::ClientPhase;
 
 /// The clients of this process that may have started without a server.
 static WATCHED: ProcessLocal<Mutex<Vec<WatchedClient>>> = ProcessLocal::new(Mutex::default);
 
 struct WatchedClient {
-    endpoints: String,
+    endpoints: Endpoints,
     phase: watch::Receiver<ClientPhase>,
 }
 
@@ -71,7 +72,7 @@ impl ClientSessions {
             clients.retain(|client| client.phase.has_changed().is_ok());
         }
         clients.push(WatchedClient {
-            endpoints: self.cluster.endpoints().join(","),
+            endpoints: self.cluster.shared_endpoints(),
             phase: self.phase.clone(),
         });
     }
@@ -84,7 +85,8 @@ fn describe_outages() -> String {
         phase.has_changed().ok()?;
         match &*phase.borrow() {
             ClientPhase::Connecting { last, .. } => Some(format!(
-                " (this process has no connection to {endpoints}: {last})"
+                " (this process has no connection to {}: {last})",
+                endpoints.current().join(",")
             )),
             ClientPhase::Closed | ClientPhase::Connected { .. } => None,
         }

@@ -96,7 +96,7 @@ impl ObjectAdmin {
     /// Fails outside a tokio runtime.
     pub fn new(transport: Transport, endpoints: Vec<String>) -> io::Result<Self> {
         let executor = Executor::for_client(Threads::Present)?;
-        let client = ObjectClient::new(transport, endpoints, executor);
+        let client = ObjectClient::new(transport, endpoints.into(), executor);
         Ok(Self { client })
     }
 

@@ -22,6 +22,7 @@ use crate::sys::clock::stamp_now;
 use crate::sys::executor::Executor;
 use crate::sys::process_identity::fresh_ticket;
 use crate::transport::Transport;
+use crate::transport::discovery::Endpoints;
 
 const LOG_TARGET: &str = "rm_net::objects::client";
 
@@ -34,7 +35,7 @@ const INTRODUCTION: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct ObjectClient {
     transport: Transport,
-    endpoints: Vec<String>,
+    endpoints: Endpoints,
     pub(super) executor: Executor,
     /// The random number that identifies this client in each of its transaction IDs.
     number: u64,
@@ -212,11 +213,7 @@ impl OpenRequests {
 }
 
 impl ObjectClient {
-    pub(crate) fn new(
-        transport: Transport,
-        endpoints: Vec<String>,
-        executor: Executor,
-    ) -> Arc<Self> {
+    pub(crate) fn new(transport: Transport, endpoints: Endpoints, executor: Executor) -> Arc<Self> {
         Arc::new(Self {
             transport,
             endpoints,
@@ -287,7 +284,7 @@ impl ObjectClient {
                 Err(error) => last = Some(error),
             }
         }
-        for endpoint in &self.endpoints {
+        for endpoint in self.endpoints.current().iter() {
             let link = match self.call(endpoint).await {
                 Ok(link) => link,
                 Err(error) => {
@@ -342,7 +339,7 @@ impl ObjectClient {
     /// Connects to the first endpoint that responds.
     pub(super) async fn any_link(self: &Arc<Self>) -> Result<Arc<ObjectServerLink>, CommitError> {
         let mut last = String::new();
-        for endpoint in &self.endpoints {
+        for endpoint in self.endpoints.current().iter() {
             match self.call(endpoint).await {
                 Ok(link) => return Ok(link),
                 Err(error) => last = error,

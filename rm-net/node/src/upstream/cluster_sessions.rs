@@ -37,6 +37,7 @@ use crate::server::Server;
 use crate::sys::backoff::Backoff;
 use crate::sys::task::TaskSet;
 use crate::transport::Transport;
+use crate::transport::discovery::Endpoints;
 use crate::upstream::supervisor::{ATTEMPT, ClientPhase, RestoredSession, Supervisor};
 
 mod dialing;
@@ -70,7 +71,7 @@ pub(crate) struct ClusterSessions {
     /// The connection settings.
     pub(crate) transport: Transport,
     /// The endpoints to ask for a view.
-    endpoints: Vec<String>,
+    endpoints: Endpoints,
     /// The newest view received.
     newest: watch::Sender<Option<Arc<View>>>,
     others: OtherServices,
@@ -102,7 +103,7 @@ impl ClusterSessions {
     pub(crate) fn new(
         context: Arc<NodeContext>,
         transport: Transport,
-        endpoints: Vec<String>,
+        endpoints: Endpoints,
         below: Option<Arc<Server>>,
     ) -> (Arc<Self>, watch::Receiver<ClientPhase>) {
         let last = "no connection yet".into();
@@ -234,8 +235,8 @@ impl ClusterSessions {
         }
 
         let mut tasks = TaskSet::default();
-        let first = || Supervisor::first(&self, self.endpoints.clone(), self.phase.clone());
-        if restored.is_empty() && !self.endpoints.is_empty() {
+        let first = || Supervisor::first(&self, self.endpoints().to_vec(), self.phase.clone());
+        if restored.is_empty() && !self.endpoints().is_empty() {
             tasks.spawn(first().run(None));
         }
         for session in restored {
@@ -269,7 +270,7 @@ impl ClusterSessions {
 
     /// Asks each endpoint in turn until one returns a view of this node's lock service.
     async fn query_endpoints(&self) {
-        for endpoint in &self.endpoints {
+        for endpoint in self.endpoints().iter() {
             if let Ok(Some(view)) = tokio::time::timeout(ATTEMPT, self.view_at(endpoint)).await
                 && self.on_view(None, endpoint, view) == ViewSource::OwnService
             {
@@ -331,7 +332,7 @@ impl ClusterSessions {
     pub(crate) fn stay_until_settled(self: &Arc<Self>) {
         // Relaxed: if the flag is already set, the task that set it is still waiting for the claims
         // to be sent.
-        if self.endpoints.is_empty() || self.is_settling.swap(true, Ordering::Relaxed) {
+        if self.endpoints().is_empty() || self.is_settling.swap(true, Ordering::Relaxed) {
             return;
         }
 
@@ -379,7 +380,7 @@ impl ClusterSessions {
         loop {
             // Views normally arrive over a session. Without one, only the endpoints can reveal that
             // the members have been replaced.
-            let may_ask = !self.endpoints.is_empty() && views.borrow().is_some();
+            let may_ask = !self.endpoints().is_empty() && views.borrow().is_some();
             tokio::select! {
                 changed = views.changed() => if changed.is_err() { return },
                 () = self.context.stopping.cancelled() => return,
@@ -412,9 +413,14 @@ impl ClusterSessions {
         newest.is_some_and(|epoch| self.context.node_state.has_to_adopt(epoch))
     }
 
-    /// Returns the configured endpoints.
-    pub(crate) fn endpoints(&self) -> &[String] {
-        &self.endpoints
+    /// Returns the current endpoints.
+    pub(crate) fn endpoints(&self) -> Arc<[String]> {
+        self.endpoints.current()
+    }
+
+    /// Returns a handle that follows the endpoints.
+    pub(crate) fn shared_endpoints(&self) -> Endpoints {
+        self.endpoints.clone()
     }
 
     /// Makes the domain claim its loans from their roots in `view`, and releases the packets that
@@ -472,7 +478,7 @@ impl ClusterSessions {
         self.end_sessions_outside(view);
 
         let mut members = self.members.lock().unpoisoned();
-        let is_only = view.members().len() == 1 && !self.endpoints.is_empty();
+        let is_only = view.members().len() == 1 && !self.endpoints().is_empty();
         for member in view.members() {
             let root = member.id();
             if deferred.contains(&root) {
@@ -483,7 +489,7 @@ impl ClusterSessions {
                 // Reach a sole member through the configured endpoints, regardless of its
                 // advertised address.
                 let endpoints = if is_only {
-                    self.endpoints.clone()
+                    self.endpoints().to_vec()
                 } else {
                     vec![member.address.clone()]
                 };

@@ -247,6 +247,14 @@ impl Supervisor {
         is_first: bool,
         backoff: &mut Backoff,
     ) -> Attempt {
+        // An agent may start after its clients. The first session ends the search.
+        if self.creditor.is_none()
+            && self.member.is_none()
+            && let Some(endpoints) = self.cluster.rediscover()
+        {
+            self.endpoints = endpoints;
+        }
+
         let endpoint = rotation.advance(&self.endpoints);
         let mut overtaken = pin!(self.overtaken(is_first));
         let dialed = tokio::select! {

@@ -106,6 +106,28 @@ impl Process {
         })
     }
 
+    /// Starts a [`service`](Self::service) that has no endpoint and can reach only an agent in
+    /// `runtime_dir`. It reports `started` once it has a client. Returns `None` if this user cannot
+    /// create the namespaces that hide the machine's servers and agents.
+    pub fn isolated_service(runtime_dir: &Path) -> Option<Self> {
+        // The unused user ID hides the private directory in `/tmp`.
+        const SCRIPT: &str =
+            r#"mount -t tmpfs none /run && exec unshare --map-user=64321 --map-group=64321 "$@""#;
+        const ISOLATED: [&str; 5] = ["-Urnm", "sh", "-c", SCRIPT, "sh"];
+
+        let mut probe = std::process::Command::new("unshare");
+        let probe = probe.args(ISOLATED).arg("true").output();
+        if !probe.is_ok_and(|output| output.status.success()) {
+            return None;
+        }
+
+        let mut command = Command::new("unshare");
+        command.args(ISOLATED).arg(this_test());
+        command.env_remove("RM_ENDPOINTS").env(OPTION, "write");
+        command.env("XDG_RUNTIME_DIR", runtime_dir);
+        Some(Self::spawn(&mut command, "service"))
+    }
+
     /// Starts a client that exits while a thread waits for `x`. A later exit handler reports the
     /// result of its own request as `own`, whether the thread still waits as `pending`, and the
     /// thread's result as `joined`.
@@ -123,14 +145,16 @@ impl Process {
     }
 
     fn start(part: &str, more: impl FnOnce(&mut Command) -> &mut Command) -> Self {
-        let program = std::env::current_exe().expect("this test");
-        let mut command = Command::new(program);
+        Self::spawn(more(&mut Command::new(this_test())), part)
+    }
+
+    fn spawn(command: &mut Command, part: &str) -> Self {
         command
             .args(["--exact", "process", "--nocapture"])
             .env(PART, part)
             .stdout(Stdio::piped())
             .kill_on_drop(true);
-        let mut child = more(&mut command).spawn().expect("started");
+        let mut child = command.spawn().expect("started");
         let stdout = child.stdout.take().expect("piped");
         let lines = BufReader::new(stdout).lines();
         Self { child, lines }
@@ -168,6 +192,10 @@ impl Process {
         let ended = tokio::time::timeout(timeout, self.child.wait()).await;
         ended.expect("the process ends").expect("waited for");
     }
+}
+
+fn this_test() -> std::path::PathBuf {
+    std::env::current_exe().expect("this test")
 }
 
 /// The pattern in which a client repeatedly acquires a lock.
@@ -273,6 +301,7 @@ async fn serve_once() {
         Ok(client) => client,
         Err(error) => return println!("{MARK}outcome {error}"),
     };
+    println!("{MARK}started");
     let (lock, action) = (client.rw_lock("x"), variable(OPTION));
     if action.starts_with("read") {
         drop(lock.read().await.expect("granted"));

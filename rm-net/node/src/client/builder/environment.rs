@@ -9,7 +9,7 @@ use crate::client::DEFAULT_ENDPOINT;
 use crate::error::ConnectError;
 #[cfg(not(feature = "rustls"))]
 use crate::transport::Address;
-use crate::transport::discovery::discover_endpoints;
+use crate::transport::discovery::Endpoints;
 #[cfg(feature = "rustls")]
 use crate::transport::{TlsConfig, TlsFiles};
 
@@ -18,14 +18,13 @@ const CERT: &str = "RM_TLS_CERT";
 const KEY: &str = "RM_TLS_KEY";
 
 impl ClientBuilder {
-    /// Fills in the endpoints and certificates that the program has not set.
-    pub(super) fn read_environment(&mut self) -> Result<(), ConnectError> {
-        if self.endpoints.is_empty() {
-            self.endpoints = discover_endpoints();
-        }
-        if self.endpoints.is_empty() {
-            self.endpoints.push(DEFAULT_ENDPOINT.into());
-        }
+    /// Fills in the endpoints and certificates that the program has not set. Returns the endpoints.
+    pub(super) fn read_environment(&mut self) -> Result<Endpoints, ConnectError> {
+        let endpoints = match self.endpoints.is_empty() {
+            true => Endpoints::from_environment(DEFAULT_ENDPOINT),
+            false => self.endpoints.clone().into(),
+        };
+        self.endpoints = endpoints.current().to_vec();
 
         self.read_certificates().map_err(|why| ConnectError::Tls {
             endpoint: self.endpoints.join(","),
@@ -41,7 +40,7 @@ impl ClientBuilder {
             let endpoint = self.endpoints.join(",");
             return Err(ConnectError::Insecure { endpoint });
         }
-        Ok(())
+        Ok(endpoints)
     }
 
     #[cfg(feature = "rustls")]

@@ -30,6 +30,7 @@ use crate::sys::exit_proof::ExitProof;
 use crate::sys::os::socket::Socket;
 use crate::sys::process_identity::{fresh_ticket, host_name};
 use crate::transport::Address;
+use crate::transport::discovery::Endpoints;
 use crate::upstream::cluster_sessions::ClusterSessions;
 use crate::upstream::supervisor::ClientPhase;
 
@@ -74,15 +75,7 @@ impl ClientBuilder {
             Some(_) => name,
             None => borrower_name(name),
         };
-        if self.startup == ClientStartup::FromEnvironment {
-            self.read_environment()?;
-        } else if self.endpoints.is_empty() {
-            self.endpoints.push(DEFAULT_ENDPOINT.into());
-        }
-        for endpoint in &self.endpoints {
-            endpoint.parse::<Address>()?;
-        }
-        self.transport.fix_socket_paths(&self.endpoints);
+        let endpoints = self.checked_endpoints()?;
         let executor = match &proxy {
             Some(proxy) => proxy.executor.clone(),
             None => Executor::for_client(self.threads).map_err(|error| {
@@ -109,11 +102,11 @@ impl ClientBuilder {
         #[cfg(feature = "txn")]
         let objects = ObjectClient::new(
             self.transport.clone(),
-            self.endpoints.clone(),
+            endpoints.clone(),
             context.executor.clone(),
         );
         let (cluster, phase) =
-            ClusterSessions::new(Arc::clone(&context), self.transport, self.endpoints, None);
+            ClusterSessions::new(Arc::clone(&context), self.transport, endpoints, None);
         let backend = ClientBackend::Network(ClientSessions {
             context,
             cluster,
@@ -124,6 +117,24 @@ impl ClientBuilder {
             pending_begins: PendingBegins::default(),
         });
         Ok(Client { domain, backend })
+    }
+
+    /// Returns the client's endpoints, and prepares the transport for them.
+    fn checked_endpoints(&mut self) -> Result<Endpoints, ConnectError> {
+        let endpoints = match self.startup {
+            ClientStartup::FromEnvironment => self.read_environment()?,
+            ClientStartup::Connected if self.endpoints.is_empty() => {
+                vec![DEFAULT_ENDPOINT.into()].into()
+            }
+            ClientStartup::Connected => self.endpoints.clone().into(),
+        };
+
+        let addresses = endpoints.current();
+        for address in addresses.iter() {
+            address.parse::<Address>()?;
+        }
+        self.transport.fix_socket_paths(addresses.iter());
+        Ok(endpoints)
     }
 
     pub(super) async fn establish(self) -> Result<Client, ConnectError> {

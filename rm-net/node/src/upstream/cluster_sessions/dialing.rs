@@ -131,7 +131,7 @@ impl ClusterSessions {
     /// no other address answers.
     pub(crate) async fn responsive_endpoint(self: &Arc<Self>) -> usize {
         let mut queries = TaskSet::default();
-        for index in 0..self.endpoints.len() {
+        for index in 0..self.endpoints().len() {
             let cluster = Arc::clone(self);
             queries.spawn(async move { Some((index, cluster.responsive_route(index).await?)) });
         }
@@ -139,13 +139,13 @@ impl ClusterSessions {
         let Some((index, route)) = first_answer(queries).await else {
             return pending().await;
         };
-        route.prefer_route(&self.endpoints[index]);
+        route.prefer_route(&self.endpoints()[index]);
         index
     }
 
     /// Returns the route to the endpoint at `index` that is quickest to return a view.
     async fn responsive_route(&self, index: usize) -> Option<Transport> {
-        let endpoint = &self.endpoints[index];
+        let endpoint = &self.endpoints()[index];
         let routes = self.transport.routes_to(endpoint).await;
 
         let mut queries = TaskSet::default();

@@ -24,7 +24,7 @@ impl ClusterSessions {
 
         let roots: Vec<_> = self.sessions().keys().copied().collect();
         let advertised = roots.iter().filter_map(|&root| self.address(Some(root)));
-        let addresses: BTreeSet<_> = advertised.chain(self.endpoints.clone()).collect();
+        let addresses: BTreeSet<_> = advertised.chain(self.endpoints().to_vec()).collect();
 
         // One task for each address, so that a dead address does not delay the others.
         let mut polls = TaskSet::default();

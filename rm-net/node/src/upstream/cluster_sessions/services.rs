@@ -96,7 +96,7 @@ impl ClusterSessions {
         endpoint: &str,
         view: Arc<View>,
     ) -> ViewSource {
-        if self.endpoints.iter().any(|known| known == endpoint) {
+        if self.endpoints().iter().any(|known| known == endpoint) {
             let mut views = self.startup.views.lock().unpoisoned();
             views.insert(endpoint.to_owned(), Arc::clone(&view));
         }
@@ -116,8 +116,8 @@ impl ClusterSessions {
         ViewSource::OtherService
     }
 
-    const fn is_member(&self) -> bool {
-        self.endpoints.is_empty()
+    fn is_member(&self) -> bool {
+        self.endpoints().is_empty()
     }
 
     fn accepts(&self, heard: &View) -> bool {
@@ -244,7 +244,7 @@ impl ClusterSessions {
         let since = *self.others.silent_since.lock().unpoisoned();
         Silence {
             duration: since.map_or(Duration::ZERO, |since| self.context.now().since(since)),
-            endpoints: BTreeSet::from_iter(&self.endpoints).len(),
+            endpoints: BTreeSet::from_iter(self.endpoints().iter()).len(),
         }
     }
 
@@ -261,7 +261,7 @@ impl ClusterSessions {
         if !is_new || !known.has_other_origin(successor) {
             return;
         }
-        let endpoints = self.endpoints.join(",");
+        let endpoints = self.endpoints().join(",");
         if keeps_loans {
             tracing::warn!(target: LOG_TARGET, endpoints, "{REPLACED}");
         } else {
@@ -354,7 +354,7 @@ impl ClusterSessions {
 
         let has_oldest = (self.newest.borrow().as_ref()).is_some_and(|own| survey.is_oldest(own));
         let is_relay = self.below.is_some();
-        if self.endpoints.len() > 1 || is_relay || !has_oldest {
+        if self.endpoints().len() > 1 || is_relay || !has_oldest {
             return Err(error);
         }
 

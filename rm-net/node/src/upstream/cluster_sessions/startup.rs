@@ -34,7 +34,8 @@ impl ClusterSessions {
         let Some(client) = self.context.client.get() else {
             return;
         };
-        let others = self.endpoints.get(1..).unwrap_or_default();
+        let endpoints = self.endpoints();
+        let others = endpoints.get(1..).unwrap_or_default();
         let has_prefetches = self.context.node_state.borrower.has_prefetches();
         if client.proxy.is_some() || (others.is_empty() && !has_prefetches) {
             return;
@@ -51,11 +52,22 @@ impl ClusterSessions {
         });
     }
 
+    /// Repeats the search for an agent if this borrower knows no server yet. Returns the endpoints
+    /// in that case.
+    pub(crate) fn rediscover(&self) -> Option<Vec<String>> {
+        if self.newest.borrow().is_some() {
+            return None;
+        }
+
+        self.endpoints.rediscover();
+        Some(self.endpoints().to_vec())
+    }
+
     /// Tells the borrower of `view`, and returns the members whose sessions are deferred.
     pub(super) fn defer_sessions(&self, view: &View) -> Vec<RootId> {
         let members = self.members.lock().unpoisoned().clone();
         let deferred = self.context.node_state.borrower.on_view(view, |member| {
-            members.contains_key(&member.id()) || self.endpoints.contains(&member.address)
+            members.contains_key(&member.id()) || self.endpoints().contains(&member.address)
         });
 
         // Any of these members may take over a held lock, and the name servers may fail until then.

@@ -60,6 +60,6 @@ impl ClusterSessions {
     }
 
     fn is_half_of_endpoints(&self, count: usize) -> bool {
-        2 * count >= BTreeSet::from_iter(&self.endpoints).len()
+        2 * count >= BTreeSet::from_iter(self.endpoints().iter()).len()
     }
 }

@@ -38,7 +38,7 @@ impl ClusterSessions {
         let mut survey = Survey {
             answers: Vec::new(),
             arrivals,
-            _queries: self.endpoints.iter().cloned().map(ask).collect(),
+            _queries: self.endpoints().iter().cloned().map(ask).collect(),
         };
 
         survey.receive_until(timeout, |_| false).await;
@@ -54,7 +54,7 @@ impl ClusterSessions {
     ) {
         let routes = self.transport.routes_to(&endpoint).await;
         let count = routes.len() * connections;
-        if count == 1 && self.endpoints.len() == 1 {
+        if count == 1 && self.endpoints().len() == 1 {
             return;
         }
 
