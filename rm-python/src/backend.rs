@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use rm_core::modes::DeclaredType;
-use rm_core::runtime::{AcquireError, Domain, Scope};
+use rm_core::runtime::{AcquireError, Domain};
 use rm_node::{Client, ConnectError};
 
 use crate::local::LocalSession;
@@ -79,7 +79,7 @@ impl Backend {
             // An unreachable server must not keep the caller from closing the client.
             Self::Remote(client) => {
                 let domain = client.domain();
-                let shutdown = domain.shut_down_gracefully(Scope::Everything, within);
+                let shutdown = domain.shut_down_after_holders(within);
                 shutdown.await.is_complete
             }
             Self::Local(session) => {

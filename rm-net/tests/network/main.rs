@@ -5,6 +5,7 @@ mod batches;
 mod client_crashes;
 mod clocks;
 mod exits;
+mod finishing_holders;
 mod first_use;
 mod forgotten_connections;
 #[cfg(feature = "tls")]

@@ -55,7 +55,7 @@ impl<T: ResourceType> Owner<T> {
             && let Some(keep) = conversion.to.draw_all(&hold.credit)
         {
             self.shrink(token, &keep)
-        } else if self.shutdown.is_closing() {
+        } else if self.shutdown.denies_requests() {
             let why = Denied::ShuttingDown;
             fx.push(Effect::Deny { token, why });
             return;

@@ -31,7 +31,7 @@ use self::exit_delay::ExitDelay;
 use self::refusals::NextWarnings;
 use self::release_reasons::Reasons;
 use self::semaphore_limits::SharedLimits;
-use self::shutdown_report::ShutDownTypes;
+use self::shutdown_report::{AnnouncedDrains, ShutDownTypes};
 use self::timers::Timers;
 use self::transaction_state::DueProbes;
 use super::host::Host;
@@ -103,6 +103,7 @@ pub(super) struct DomainContext {
     pub(super) seq: CachePadded<AtomicU64>,
     pub(super) is_shut: AtomicBool,
     pub(super) shut_down_types: ShutDownTypes,
+    pub(super) announced_drains: AnnouncedDrains,
     pub(super) exit_delay: ExitDelay,
     /// The number of messages received for unknown resource types.
     pub(super) unknown: AtomicU64,

@@ -3,11 +3,12 @@
 use core::fmt;
 use core::time::Duration;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use rm_process::escape_text;
 
 use crate::id::{Order, ResourceKey, TypeId};
+use crate::owner::ShutdownStage;
 use crate::sync::Mutex;
 
 /// Maximum number of blockers that a [`ShutdownReport`] lists.
@@ -126,21 +127,38 @@ impl ShutdownReport {
     }
 }
 
-/// The resource types whose graceful shutdown has started. Each entry records where the shutdown
-/// falls in the global order of requests.
+/// The resource types that have a graceful shutdown. Each entry records where the shutdown falls in
+/// the global order of requests, and its stage.
 #[derive(Default)]
-pub(in crate::runtime) struct ShutDownTypes(Mutex<BTreeMap<TypeId, Order>>);
+pub(in crate::runtime) struct ShutDownTypes(Mutex<BTreeMap<TypeId, (Order, ShutdownStage)>>);
 
 impl ShutDownTypes {
-    /// Returns where the type's graceful shutdown falls in the global order of requests, or `None`
-    /// if no shutdown has started.
-    pub(crate) fn of(&self, type_id: TypeId) -> Option<Order> {
+    /// Returns the order and the stage of the type's graceful shutdown, if it has one.
+    pub(crate) fn of(&self, type_id: TypeId) -> Option<(Order, ShutdownStage)> {
         self.0.lock().get(&type_id).copied()
     }
 
-    /// Records the graceful shutdown of a type. Only the first call for each type has an effect.
-    pub(crate) fn add(&self, type_id: TypeId, order: Order) {
-        self.0.lock().entry(type_id).or_insert(order);
+    /// Records the graceful shutdown of a type. It keeps its first order and its latest stage.
+    pub(crate) fn add(&self, type_id: TypeId, order: Order, stage: ShutdownStage) {
+        let mut types = self.0.lock();
+        let (_, known) = types.entry(type_id).or_insert((order, stage));
+        *known = stage.max(*known);
+    }
+}
+
+/// The announced shutdowns, which must also wait for each request that a resource still admits.
+#[derive(Default)]
+pub(in crate::runtime) struct AnnouncedDrains(Mutex<Vec<Weak<dyn Draining>>>);
+
+impl AnnouncedDrains {
+    pub(crate) fn add(&self, drain: Weak<dyn Draining>) {
+        let mut drains = self.0.lock();
+        drains.retain(|drain| drain.strong_count() > 0);
+        drains.push(drain);
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<dyn Draining>> {
+        self.0.lock().iter().filter_map(Weak::upgrade).collect()
     }
 }
 
@@ -149,7 +167,7 @@ pub(in crate::runtime) trait Draining: Send + Sync {
     /// Registers one more resource that must shut down.
     fn expect(&self);
 
-    /// Records that one resource has finished shutting down.
+    /// Records that one resource has completed its stage of the shutdown.
     fn on_shutdown_complete(&self);
 
     /// Ends the shutdown because no more credit will be returned.

@@ -45,6 +45,8 @@ struct TransactionActivity {
     releases: u64,
     /// The number of requests and holds in the transaction.
     members: usize,
+    /// The number of members that have been granted.
+    holds: usize,
     counter: ProbeCounter,
     waits: SmallVec<[Weak<DeadlockSearch>; 1]>,
 }
@@ -75,6 +77,11 @@ impl TransactionState {
     /// Returns `true` if the transaction has more than one request or hold.
     pub(crate) fn has_several_members(&self) -> bool {
         self.activity.lock().members > 1
+    }
+
+    /// Returns `true` if the transaction holds a lock.
+    pub(crate) fn has_hold(&self) -> bool {
+        self.activity.lock().holds > 0
     }
 
     /// Returns the queue position of a request that has just joined the transaction.
@@ -209,7 +216,7 @@ pub(in crate::runtime) struct TransactionRef {
     pub(crate) search: Option<Arc<DeadlockSearch>>,
     /// Whether the request has been granted. If so, dropping this reference counts as a release by
     /// the transaction.
-    pub(crate) holds: bool,
+    holds: bool,
 }
 
 impl TransactionRef {
@@ -221,12 +228,20 @@ impl TransactionRef {
             holds: false,
         }
     }
+
+    /// Records that the request has been granted.
+    pub(crate) fn on_granted(&mut self) {
+        if !core::mem::replace(&mut self.holds, true) {
+            self.transaction.activity.lock().holds += 1;
+        }
+    }
 }
 
 impl Drop for TransactionRef {
     fn drop(&mut self) {
         let mut activity = self.transaction.activity.lock();
         activity.members -= 1;
+        activity.holds -= usize::from(self.holds);
         activity.releases += u64::from(self.holds);
     }
 }

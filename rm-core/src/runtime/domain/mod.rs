@@ -30,7 +30,7 @@ use rm_process::Process;
 use super::context::eviction::CacheBudget;
 use super::context::exit_delay::ExitDelay;
 use super::context::release_reasons::Reasons;
-use super::context::shutdown_report::{Drains, ShutDownTypes};
+use super::context::shutdown_report::{AnnouncedDrains, Drains, ShutDownTypes};
 use super::context::timers::Jobs;
 use super::context::{DomainContext, UnresponsiveDebtors};
 use super::error::AcquireError;
@@ -235,6 +235,7 @@ impl Domain {
             seq: AtomicU64::new(0).into(),
             is_shut: AtomicBool::new(false),
             shut_down_types: ShutDownTypes::default(),
+            announced_drains: AnnouncedDrains::default(),
             exit_delay: ExitDelay::default(),
             unknown: AtomicU64::new(0),
             tally: DomainCounters::default(),

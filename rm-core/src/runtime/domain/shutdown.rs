@@ -6,6 +6,10 @@
 //! send window could not hold all the returns. Resources are not polled afterwards. Each one
 //! reports when it has finished. A resource created during the shutdown starts out shut down.
 //!
+//! **Stages.** A client's shutdown visits the resources twice. The first visit only *announces* the
+//! shutdown, so that holders can convert their holds and finish their lock transactions. The owners
+//! start their shutdown in the second visit, when no hold remains or the deadline has passed.
+//!
 //! **Cancellation.** A graceful shutdown runs independently of its future, and dropping the future
 //! loses only the report. The shutdown continues after its deadline and cannot be undone.
 //!
@@ -22,7 +26,7 @@ use std::sync::{Arc, Weak};
 
 use super::{Domain, WeakDomain};
 use crate::id::{Class, Order, ResourceKey, TypeId};
-use crate::owner::Owner;
+use crate::owner::ShutdownStage;
 use crate::resource::ResourceType;
 use crate::runtime::context::DomainContext;
 use crate::runtime::context::shutdown_report::{Draining, Scope, ShutdownReport};
@@ -70,6 +74,12 @@ impl Future for GracefulShutdown {
             return Poll::Ready(ShutdownReport::default());
         }
 
+        // The timer does this too, but a model has no timer.
+        if self.drain.state.lock().have_holders_finished() {
+            self.drain
+                .run_batch(self.domain.now(), &self.domain, &self.drain);
+        }
+
         let mut state = self.drain.state.lock();
         let Some(end) = state.end else {
             let former = state.waker.replace(cx.waker().clone());
@@ -109,11 +119,13 @@ pub(super) struct DrainProgress {
     state: Mutex<DrainState>,
 }
 
-#[derive(Default)]
 struct DrainState {
-    /// The shards whose resources have not been told to shut down yet.
+    stage: ShutdownStage,
+    /// Whether a thread is running a batch. That thread arms the timer afterward.
+    is_in_batch: bool,
+    /// The shards whose resources have not been told of the stage yet.
     shards: VecDeque<(TypeId, usize)>,
-    /// The number of notified resources that have not finished shutting down.
+    /// The number of notified resources that have not completed their stage.
     pending: u64,
     /// Whether all resources have been told to shut down.
     has_notified_all: bool,
@@ -123,6 +135,35 @@ struct DrainState {
 }
 
 impl DrainState {
+    const fn new(stage: ShutdownStage) -> Self {
+        Self {
+            stage,
+            is_in_batch: false,
+            shards: VecDeque::new(),
+            pending: 0,
+            has_notified_all: false,
+            end: None,
+            waker: None,
+            armed: None,
+        }
+    }
+
+    /// Returns `true` if the shutdown is only announced, and no hold or request remains.
+    fn have_holders_finished(&self) -> bool {
+        self.stage == ShutdownStage::Announced && self.shards.is_empty() && self.pending == 0
+    }
+
+    /// Ends the announcement if the holders have finished or `is_late`. Returns `true` if it did.
+    fn start_if_due(&mut self, is_late: bool) -> bool {
+        let is_due =
+            self.stage == ShutdownStage::Announced && (is_late || self.have_holders_finished());
+        if is_due {
+            self.stage = ShutdownStage::Started;
+            self.shards.clear();
+        }
+        is_due
+    }
+
     /// Returns `true` if every resource has finished shutting down. `pending` alone is not enough,
     /// because it can reach zero between two batches.
     const fn is_complete(&self) -> bool {
@@ -150,10 +191,18 @@ impl Draining for DrainProgress {
     fn on_shutdown_complete(&self) {
         let mut state = self.state.lock();
         state.pending -= 1;
-        let is_complete = state.is_complete();
-        drop(state);
+        if state.have_holders_finished() {
+            let waker = state.waker.take();
+            drop(state);
 
-        if is_complete {
+            // The caller may hold a shard's lock, so the next batch cannot run here.
+            self.domain
+                .with_drains(|context, _| self.arm(context.host.now(), context));
+            if let Some(waker) = waker {
+                shielded(|| waker.wake());
+            }
+        } else if state.is_complete() {
+            drop(state);
             self.end(DrainEnd::Complete);
         }
     }
@@ -175,21 +224,31 @@ impl DrainProgress {
 
     /// Notifies the resources in the next batch of shards.
     fn run_batch(&self, now: Time, domain: &Domain, drain: &Arc<Self>) {
+        if core::mem::replace(&mut self.state.lock().is_in_batch, true) {
+            return;
+        }
+
+        // Do not hold the lock across the calls below, because the resources call back into this
+        // object.
         let mut affected = 0;
         while affected < BATCH_RESOURCES {
-            // Do not hold the lock across the call below, because the resources call back into this
-            // object.
+            if self.state.lock().start_if_due(now >= self.deadline) {
+                domain.close_scope(&Scope::Everything, drain);
+            }
+
             let Some((type_id, shard)) = self.state.lock().shards.pop_front() else {
                 break;
             };
             if let Some(table) = domain.table(type_id) {
+                let stage = self.state.lock().stage;
                 let listener = Arc::clone(drain) as Arc<dyn Draining>;
-                affected += table.shut_down_gracefully(shard, self.order, &listener);
+                affected += table.shut_down_gracefully(shard, self.order, stage, &listener);
             }
         }
 
         let mut state = self.state.lock();
-        state.has_notified_all = state.shards.is_empty();
+        state.is_in_batch = false;
+        state.has_notified_all = state.stage == ShutdownStage::Started && state.shards.is_empty();
         let is_complete = state.is_complete();
         drop(state);
 
@@ -213,6 +272,8 @@ impl DrainProgress {
                 return;
             }
             (true, None) => self.deadline,
+            (false, _) if state.have_holders_finished() => now,
+            (false, None) if state.shards.is_empty() => self.deadline,
             (false, Some(_)) => now.after(PAUSE),
             (false, None) => now.after(PAUSE).min(self.deadline),
         };
@@ -269,14 +330,14 @@ impl<T: ResourceType> Resource<T> {
         }
 
         let order = self.context().next_order(Class::New, Duration::ZERO);
-        self.shut_down_gracefully(order, None);
+        self.shut_down_gracefully(order, ShutdownStage::Started, None);
     }
 
     /// Returns `true` if the resource has been [closed](Self::close) or is shutting down with its
     /// node.
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        self.is_inherited() || self.with_owner(Owner::is_shutting_down)
+        self.is_inherited() || self.with_owner(|owner| owner.shutdown_stage().is_some())
     }
 }
 
@@ -311,6 +372,24 @@ impl Domain {
     /// }
     /// ```
     pub fn shut_down_gracefully(&self, scope: Scope, within: Duration) -> GracefulShutdown {
+        self.begin_shutdown(scope, ShutdownStage::Started, within)
+    }
+
+    /// Gracefully shuts down all resources of a client, which has no debtors.
+    ///
+    /// Until `within` has elapsed, holders can still convert their holds, and a lock transaction
+    /// that holds a lock can request more.
+    #[doc(hidden)]
+    pub fn shut_down_after_holders(&self, within: Duration) -> GracefulShutdown {
+        self.begin_shutdown(Scope::Everything, ShutdownStage::Announced, within)
+    }
+
+    fn begin_shutdown(
+        &self,
+        scope: Scope,
+        stage: ShutdownStage,
+        within: Duration,
+    ) -> GracefulShutdown {
         let context = self.context();
         let now = context.host.now();
         let order = context.next_order(Class::New, Duration::ZERO);
@@ -319,7 +398,7 @@ impl Domain {
             deadline: now.after(within),
             domain: self.downgrade(),
             own: own.clone(),
-            state: Mutex::default(),
+            state: Mutex::new(DrainState::new(stage)),
         });
 
         if self.is_inherited() {
@@ -331,6 +410,9 @@ impl Domain {
         }
 
         self.drains().add(Arc::clone(&drain) as Arc<dyn Draining>);
+        if stage == ShutdownStage::Announced {
+            context.announced_drains.add(drain.own.clone());
+        }
         self.close_scope(&scope, &drain);
         drain.run_batch(now, self, &drain);
 
@@ -397,7 +479,10 @@ impl Domain {
         };
 
         // Mark the type first, or a resource that is created in a visited shard would be missed.
-        self.context().shut_down_types.add(type_id, drain.order);
+        let stage = drain.state.lock().stage;
+        self.context()
+            .shut_down_types
+            .add(type_id, drain.order, stage);
         let shards = (0..table.shards()).map(|shard| (type_id, shard));
         drain.state.lock().shards.extend(shards);
     }

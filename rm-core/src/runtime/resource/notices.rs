@@ -38,7 +38,7 @@ impl<T: ResourceType> Resource<T> {
 
             // Relaxed: only the users of one guard share `reported`, and nothing depends on which
             // of them reports a waiter.
-            let news = if inner.owner.is_shutting_down() {
+            let news = if inner.owner.shutdown_stage().is_some() {
                 let is_new = self.context.exit_delay.poll(waker).is_ready()
                     && reported.swap(SHUTDOWN_REPORTED, Ordering::Relaxed) != SHUTDOWN_REPORTED;
                 is_new.then(|| Waiter {

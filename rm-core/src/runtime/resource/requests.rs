@@ -12,7 +12,7 @@ use super::{LastNote, Resource, ResourceState};
 use crate::effect::Effect;
 use crate::error::Denied;
 use crate::id::{Class, Note, Stamp, Token};
-use crate::owner::Request;
+use crate::owner::{Request, ShutdownStage};
 use crate::primitives::FastPath;
 use crate::resource::ResourceType;
 use crate::runtime::context::transaction::LockTransaction;
@@ -153,7 +153,7 @@ impl<T: ResourceType> Resource<T> {
             gives_way: ask.options.as_ref().and_then(|options| options.gives_way),
             ..Request::new(token, order, ask.level.clone())
         };
-        inner.owner.acquire(now, request, &mut inner.fx);
+        inner.submit(self, now, request);
 
         // The request was a cache hit if its grant is the only effect, and no prefetch preceded it.
         let is_cached = matches!(inner.fx.as_slice(), [Effect::Grant { .. }]) && !is_prefetched;
@@ -307,6 +307,20 @@ impl<T: ResourceType> Resource<T> {
 }
 
 impl<T: ResourceType> ResourceState<T> {
+    /// Passes a request to the owner, unless an announced shutdown denies it.
+    #[inline]
+    fn submit(&mut self, resource: &Resource<T>, now: Time, request: Request<T::Level>) {
+        let token = request.token;
+        if self.owner.shutdown_stage() == Some(ShutdownStage::Announced)
+            && !self.admit_in_shutdown(&resource.context, token)
+        {
+            let why = Denied::ShuttingDown;
+            return self.fx.push(Effect::Deny { token, why });
+        }
+
+        self.owner.acquire(now, request, &mut self.fx);
+    }
+
     /// Acquires `ask` from the cache. If `path` is given, first tries to open the fast path and
     /// enter it.
     #[inline]

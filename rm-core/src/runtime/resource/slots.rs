@@ -104,7 +104,9 @@ impl Slot {
         if let Some(member) = self.member_mut() {
             // Dropping the search stops the request's deadlock probes.
             member.search = None;
-            member.holds |= holds;
+            if holds {
+                member.on_granted();
+            }
 
             // Like a release, a loss invalidates what earlier probes observed.
             if is_lost {

@@ -17,6 +17,7 @@ use crate::id::{LoanId, NodeId, Order, PeerId, ResourceKey, Token, TypeId};
 use crate::inspect::{LongWait, ResourceView, Summary};
 use crate::ledger::Ledger;
 use crate::modes::ModeTable;
+use crate::owner::ShutdownStage;
 use crate::runtime::context::shutdown_report::{Draining, ShutdownReport};
 use crate::runtime::context::transaction_state::TransactionState;
 use crate::runtime::resource::loans::Lent;
@@ -78,7 +79,13 @@ pub(in crate::runtime) trait AnyTable:
     fn shards(&self) -> usize;
     /// Starts the graceful shutdown of the resources in one shard. Returns the number that produced
     /// messages or other effects.
-    fn shut_down_gracefully(&self, shard: usize, order: Order, drain: &Arc<dyn Draining>) -> usize;
+    fn shut_down_gracefully(
+        &self,
+        shard: usize,
+        order: Order,
+        stage: ShutdownStage,
+        drain: &Arc<dyn Draining>,
+    ) -> usize;
     fn shut_down_one_gracefully(&self, key: &ResourceKey, order: Order, drain: &Arc<dyn Draining>);
     /// Adds the shutdown blockers of the resource `key`, or of all resources, to `report`.
     fn list_shutdown_blockers(&self, key: Option<&ResourceKey>, report: &mut ShutdownReport);

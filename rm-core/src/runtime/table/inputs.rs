@@ -13,6 +13,7 @@ use crate::error::PeerMisbehaved;
 use crate::id::{Order, PeerId, ResourceKey};
 use crate::message::{Blockers, Message};
 use crate::modes::{Layout, ModeTable};
+use crate::owner::ShutdownStage;
 use crate::owner::features::size::too_large;
 use crate::owner::{Owner, WaitingView};
 use crate::resource::FIRST_CUSTOM_ID;
@@ -181,17 +182,23 @@ impl<T: ResourceType> AnyTable for Table<T> {
         self.shards.len()
     }
 
-    fn shut_down_gracefully(&self, shard: usize, order: Order, drain: &Arc<dyn Draining>) -> usize {
+    fn shut_down_gracefully(
+        &self,
+        shard: usize,
+        order: Order,
+        stage: ShutdownStage,
+        drain: &Arc<dyn Draining>,
+    ) -> usize {
         let mut affected = 0;
         self.each_of(shard, |resource| {
-            affected += usize::from(resource.shut_down_gracefully(order, Some(drain)));
+            affected += usize::from(resource.shut_down_gracefully(order, stage, Some(drain)));
         });
         affected
     }
 
     fn shut_down_one_gracefully(&self, key: &ResourceKey, order: Order, drain: &Arc<dyn Draining>) {
         if let Some(resource) = self.find(key) {
-            resource.shut_down_gracefully(order, Some(drain));
+            resource.shut_down_gracefully(order, ShutdownStage::Started, Some(drain));
         }
     }
 

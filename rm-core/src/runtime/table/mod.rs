@@ -213,8 +213,8 @@ impl<T: ResourceType> Table<T> {
         if self.context.is_shut() {
             resource.shut_down();
         }
-        if let Some(order) = self.context.shut_down_types.of(self.kind_id()) {
-            resource.shut_down_gracefully(order, None);
+        if let Some((order, stage)) = self.context.shut_down_types.of(self.kind_id()) {
+            resource.shut_down_gracefully(order, stage, None);
         }
 
         (resource, placeholder)

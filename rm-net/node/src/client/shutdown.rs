@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use rm_core::runtime::{Scope, ShutdownReport};
+use rm_core::runtime::ShutdownReport;
 
 use super::{Client, ClientBackend};
 
@@ -34,6 +34,9 @@ impl Client {
     /// all credit. The shutdown is complete when the servers have acknowledged all credit. They
     /// then do not have to wait for the lease to expire, even if the client crashes.
     ///
+    /// Until `within` elapses, holders can finish their work. They can upgrade or convert their
+    /// guards, and a lock transaction that holds a lock can acquire more locks.
+    ///
     /// If `within` elapses first, the report is incomplete and lists the blockers. An incomplete
     /// report without blockers means that a server has not acknowledged the credit.
     ///
@@ -41,10 +44,7 @@ impl Client {
     /// future is dropped.
     pub async fn shut_down_gracefully(&self, within: Duration) -> ShutdownReport {
         let started = Instant::now();
-        let mut report = self
-            .domain
-            .shut_down_gracefully(Scope::Everything, within)
-            .await;
+        let mut report = self.domain.shut_down_after_holders(within).await;
 
         // The domain is complete as soon as it has queued its returns.
         if report.is_complete && matches!(self.backend, ClientBackend::Network(_)) {

@@ -285,8 +285,11 @@ impl Run {
         for action in 0..actions {
             if action == shutdown_at {
                 let last = &self.net.nodes[self.clients[self.clients.len() - 1]];
-                let future =
-                    last.shut_down_gracefully(Scope::Everything, Duration::from_secs(3_600));
+                let within = Duration::from_secs(3_600);
+                let future = match self.random.index(2) {
+                    0 => last.shut_down_gracefully(Scope::Everything, within),
+                    _ => last.shut_down_after_holders(within),
+                };
                 _ = poll(shutdown.insert(Box::pin(future)).as_mut());
                 self.proceed(action, 1);
             }
