@@ -1,6 +1,6 @@
 //! Graceful shutdown of `rmd`. A cluster member hands its resources over to the other members. An
-//! agent leaves held locks to its successor, and any other server recalls all credit. A second
-//! signal ends the wait early.
+//! agent or a standalone server leaves held locks to its successor, and any other server recalls
+//! all credit. A second signal ends the wait early.
 
 use std::time::{Duration, Instant};
 
@@ -49,6 +49,32 @@ pub(super) fn may_have_successor(node: &Node, args: &Rmd) -> bool {
         return false;
     }
     args.agent && node.can_hand_over()
+}
+
+/// Returns `true` if the node is a standalone server whose holders keep their locks in a restart.
+pub(super) fn keeps_locks_in_restart(args: &Rmd) -> bool {
+    // The locks of `libdlm` programs are held by this process itself.
+    #[cfg(target_os = "linux")]
+    if args.serving.dlm {
+        return false;
+    }
+    args.creditor.is_empty()
+}
+
+/// Takes back the idle credit of a standalone server's clients, without waiting for holders. Gives
+/// up after `within`, or when another signal arrives.
+pub(super) async fn collect_idle_credit(node: &Node, within: Duration, signals: &mut Signals) {
+    let collected = async {
+        if node.collect_idle_credit().await {
+            // A complete shutdown makes the stop clean, even though clients are connected.
+            node.leave_clients_waiting();
+            let _ = node.shut_down_gracefully(Duration::ZERO).await;
+        }
+    };
+    tokio::select! {
+        _ = tokio::time::timeout(within, collected) => {}
+        _ = signals.next() => {}
+    }
 }
 
 /// Waits up to `within` for the agent's clients to release their locks. If some are still held,

@@ -15,6 +15,7 @@ mod lost_directory;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod memory_stress;
 mod passwords;
+mod planned_restart;
 mod programs;
 mod refusals;
 #[cfg(target_os = "linux")]

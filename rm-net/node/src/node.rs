@@ -23,6 +23,7 @@ use crate::upstream::cluster_sessions::ClusterSessions;
 use crate::upstream::supervisor::ClientPhase;
 
 mod builder;
+mod idle_loans;
 mod management;
 #[cfg(feature = "etcd")]
 pub(crate) mod member;

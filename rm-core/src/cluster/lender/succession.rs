@@ -25,8 +25,8 @@ use crate::runtime::Domain;
 use crate::time::Time;
 use crate::view::{Member, MemberState, View};
 
-/// Maximum number of saved loans per resource type. A type with more loans is not saved at all,
-/// because the restart must stay short enough for holders to claim their locks.
+/// Maximum number of saved loans per resource type. If a type has more, none of its lent resources
+/// is saved, because the restart must stay short enough for holders to claim their locks.
 const SAVED_LOANS_MAX: u64 = 16_384;
 
 /// The state that a cluster's only root saves when it stops.
@@ -92,8 +92,10 @@ impl Lender {
         domain.set_term(&term);
         domain.shut_down();
 
-        let omitted = domain.types_with_loans_above(SAVED_LOANS_MAX);
-        let stays = |type_id, _: &ResourceKey| omitted.contains(&type_id);
+        let omitted = domain.loans_above(SAVED_LOANS_MAX);
+        let stays = |type_id, key: &ResourceKey| {
+            (omitted.get(&type_id)).is_some_and(|names| names.contains(key))
+        };
         self.move_to_copies(&domain, &rootless, &stays, view.epoch(), frozen);
         if !omitted.is_empty() {
             missing = MissingValues::MayBeLent;

@@ -6,6 +6,7 @@
 //! can miss the change.
 
 use core::convert::Infallible;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -177,10 +178,13 @@ impl Domain {
         self.type_ids().filter(has_doubts)
     }
 
-    /// Returns the types that have more than `limit` loans.
-    pub(crate) fn types_with_loans_above(&self, limit: u64) -> Vec<TypeId> {
-        let loans = |type_id| self.table(type_id).map_or(0, |table| table.totals().loans);
-        self.type_ids().filter(|&id| loans(id) > limit).collect()
+    /// Returns the names of the lent resources of each type that has more than `limit` loans.
+    pub(crate) fn loans_above(&self, limit: u64) -> BTreeMap<TypeId, BTreeSet<ResourceKey>> {
+        let names = |type_id| {
+            let table = self.table(type_id)?;
+            (table.totals().loans > limit).then(|| (type_id, table.lent_names()))
+        };
+        self.type_ids().filter_map(names).collect()
     }
 
     /// Returns the names of the resources that have no state worth keeping.
@@ -325,6 +329,16 @@ impl<T: ResourceType> LenderTable for Table<T> {
 
     fn resume_one(&self, key: &ResourceKey) {
         self.find(key).iter().for_each(|resource| resource.resume());
+    }
+
+    fn lent_names(&self) -> BTreeSet<ResourceKey> {
+        let mut names = BTreeSet::new();
+        self.each(|entry| {
+            if entry.totals().loans > 0 {
+                names.insert(entry.key().clone());
+            }
+        });
+        names
     }
 
     fn has_doubts(&self) -> bool {

@@ -88,6 +88,14 @@ impl Domain {
         is_done
     }
 
+    /// Asks the debtors to return their idle loans. Each step of the iterator visits one shard,
+    /// and skips the debtors whose send queues are full. No holder is notified.
+    #[doc(hidden)]
+    pub fn recall_idle(&self) -> impl Iterator<Item = ()> + Send {
+        let tables = self.type_ids().filter_map(|type_id| self.table(type_id));
+        tables.flat_map(|table| (0..table.shards()).map(|shard| table.recall_idle(shard)))
+    }
+
     /// Invalidates all borrowed credit permanently, at every creditor. This must precede a final
     /// close.
     #[doc(hidden)]

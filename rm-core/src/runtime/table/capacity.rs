@@ -263,8 +263,7 @@ impl<T: ResourceType> Table<T> {
                 self.return_unused(vec![resource], shard);
                 recalls += 1;
             } else {
-                // Relaxed: the number only needs to be unique.
-                let number = self.idle_recalls.visits.fetch_add(1, Ordering::Relaxed);
+                let number = self.next_recall_number();
                 recalls += usize::from(resource.recall_if_idle(debtor, number));
                 self.compact_again(shard, smallvec![resource]);
             }
@@ -273,6 +272,12 @@ impl<T: ResourceType> Table<T> {
                 break;
             }
         }
+    }
+
+    /// Returns the number of a new idle recall.
+    pub(super) fn next_recall_number(&self) -> u64 {
+        // Relaxed: the number only needs to be unique.
+        self.idle_recalls.visits.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Moves `cursor` to the next resource of `debtor`, or of the table. Returns that resource,

@@ -184,6 +184,8 @@ pub(in crate::runtime) trait AnyLeases {
     fn needs(&self, creditor: PeerId) -> bool;
     /// Returns idle credit until a send queue is full. Returns `true` if no idle credit remains.
     fn return_idle(&self) -> bool;
+    /// Asks the debtors of one shard's resources to return their idle loans.
+    fn recall_idle(&self, shard: usize);
     /// Applies the state of `leases` to a relay's resources, and collects each lease's debtors.
     fn review_loans(&self, leases: &mut [LeaseReview]);
     /// Returns the ID of the loan under which this node has credit of the resource `key`.
@@ -280,4 +282,6 @@ pub(in crate::runtime) trait LenderTable {
     fn resume(&self, shard: usize) -> usize;
     fn resume_one(&self, key: &ResourceKey);
     fn has_doubts(&self) -> bool;
+    /// Returns the names of the resources that have a loan.
+    fn lent_names(&self) -> BTreeSet<ResourceKey>;
 }

@@ -76,6 +76,19 @@ impl<T: ResourceType> AnyLeases for Table<T> {
         has_capacity && !has_orphans
     }
 
+    fn recall_idle(&self, shard: usize) {
+        let shard = &self.shards[shard];
+        let resources = self.live_or_expanded(shard, &|owner| owner.debtors() > 0);
+        for resource in &resources {
+            let debtors: Vec<_> =
+                resource.with_owner(|owner| owner.loans().map(|(debtor, _)| debtor).collect());
+            for debtor in debtors {
+                resource.recall_if_idle(Some(debtor), self.next_recall_number());
+            }
+        }
+        self.compact_again(shard, resources.into());
+    }
+
     fn review_loans(&self, leases: &mut [LeaseReview]) {
         let creditors: Vec<_> = leases.iter().map(|lease| Some(lease.link.peer)).collect();
         let is_lent = |owner: &CompactOwner<T::Credit>| {
