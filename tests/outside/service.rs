@@ -1,4 +1,4 @@
-//! A service that uses rustls with its default provider, and also takes a lock over TLS.
+//! A service that uses rustls with one provider, and also takes a lock over TLS.
 //!
 //! `cargo xtask long --only oldest-deps` builds this program outside the workspace. A process can
 //! install a provider only once, so the argument selects one case for each run.
@@ -10,7 +10,11 @@ use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rm_net::{Client, Node, TlsConfig, TlsError, TlsFiles};
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::crypto::CryptoProvider;
+#[cfg(feature = "aws-lc")]
+use rustls::crypto::aws_lc_rs::default_provider;
+#[cfg(feature = "ring")]
+use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -46,7 +50,12 @@ async fn run(case: &str) -> Result {
             lock_over_tls(&certificates).await
         }
         "lock-first" => {
-            let installed = aws_lc_rs::default_provider().install_default();
+            lock_over_tls(&certificates).await?;
+            assert!(CryptoProvider::get_default().is_none());
+            connect_with_own_tls(&certificates).await
+        }
+        "install-first" => {
+            let installed = default_provider().install_default();
             installed.map_err(|_| "a provider was already installed")?;
 
             lock_over_tls(&certificates).await?;
@@ -61,8 +70,9 @@ async fn run(case: &str) -> Result {
             connect_with_own_tls(&certificates).await?;
             lock_over_tls(&certificates).await
         }
+        // An installed provider takes precedence over the provider of a feature.
         "no-tls-1.3" => {
-            let mut provider = aws_lc_rs::default_provider();
+            let mut provider = default_provider();
             provider
                 .cipher_suites
                 .retain(|suite| suite.tls13().is_none());

@@ -90,7 +90,7 @@ mod tests {
         if !cfg!(feature = "objects") {
             visible.push("restore");
         }
-        if !cfg!(feature = "tls") {
+        if !cfg!(feature = "tls-ring") {
             visible.push("setup");
         }
         let mut grouped: Vec<&str> = Vec::new();

@@ -18,7 +18,7 @@ pub(crate) const HAS_ALL_FLAGS: bool = cfg!(all(
     feature = "etcd",
     feature = "http",
     feature = "objects",
-    feature = "tls"
+    feature = "tls-ring"
 ));
 
 /// The command that rewrites the generated pages.

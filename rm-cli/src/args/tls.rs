@@ -1,14 +1,14 @@
 //! The transport security flags that `rmctl` and `rmd` share.
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use std::path::PathBuf;
 
 use clap::Args;
 use rm_node::Transport;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use rm_node::{TlsConfig, TlsFiles};
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use crate::io::exit::Exit;
 use crate::io::exit::Failure;
 
@@ -17,19 +17,19 @@ use crate::io::exit::Failure;
 #[command(next_help_heading = "Security")]
 pub(crate) struct TlsArgs {
     /// PEM file with this process's certificate and any intermediate certificates
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     #[arg(long, global = true, env = "RM_TLS_CERT", value_name = "FILE")]
     pub(crate) tls_cert: Option<PathBuf>,
     /// Private key for --tls-cert
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     #[arg(long, global = true, env = "RM_TLS_KEY", value_name = "FILE")]
     pub(crate) tls_key: Option<PathBuf>,
     /// Connect to servers over TLS, and verify them with the CA certificates in this file
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     #[arg(long, global = true, env = "RM_TLS_CA", value_name = "FILE")]
     pub(crate) tls_ca: Option<PathBuf>,
     /// Name to expect in server certificates [default: the host in the server's address]
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     #[arg(long, global = true, env = "RM_TLS_SERVER_NAME", value_name = "NAME")]
     pub(crate) tls_server_name: Option<String>,
     /// Allow connections to and from other machines without TLS. Anyone on the network path can
@@ -45,7 +45,7 @@ impl TlsArgs {
     /// # Errors
     ///
     /// Fails if a file cannot be loaded, or if only one of the certificate and the key is set.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(crate) fn transport(&self, client_ca: Option<&PathBuf>) -> Result<Transport, Failure> {
         let mut files = TlsFiles::default();
         match (&self.tls_cert, &self.tls_key) {
@@ -72,7 +72,7 @@ impl TlsArgs {
         Ok(transport)
     }
 
-    #[cfg(not(feature = "tls"))]
+    #[cfg(not(feature = "rustls"))]
     pub(crate) fn transport(&self) -> Result<Transport, Failure> {
         Ok(self.plain())
     }
@@ -89,7 +89,7 @@ impl TlsArgs {
 
 /// Returns the error for a certificate without a key, or a key without a certificate. `what` names
 /// the missing flag and its environment variable.
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 fn missing(what: &str) -> Failure {
     Failure::new(
         Exit::USAGE,

@@ -58,7 +58,7 @@ fn shapes() -> Vec<Shape> {
         shape::<members::MembersLine>("members", "one"),
         shape::<release::ReleaseLine>("release", "one"),
         shape::<drain::DrainEvent>("drain", "one for each change and one at the end"),
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-ring")]
         shape::<super::setup::IssuedLine>("setup", "one for each certificate, at the end"),
         #[cfg(target_os = "linux")]
         shape::<super::dlm::SpaceLine>("dlm ls", "one for each lockspace"),

@@ -13,11 +13,11 @@ use rm_core::access::Rules;
 use rm_node::error::StartError;
 #[cfg(feature = "etcd")]
 use rm_node::etcd::{CoordinatorError, EtcdConfig, EtcdTls};
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use rm_node::internal::TlsConfigExt as _;
 use rm_node::internal::{TransportExt as _, TypeList};
 use rm_node::transport::{Address, Transport};
-#[cfg(all(feature = "etcd", feature = "tls"))]
+#[cfg(all(feature = "etcd", feature = "rustls"))]
 use rm_node::{TlsConfig, TlsFiles};
 
 use super::settings::DaemonSettings;
@@ -45,7 +45,7 @@ pub(super) struct ServePlan {
     /// Warnings about rules that cannot match anything.
     pub(super) rule_warnings: Vec<String>,
     /// The TLS files for etcd, as loaded when the plan was created.
-    #[cfg(all(feature = "etcd", feature = "tls"))]
+    #[cfg(all(feature = "etcd", feature = "rustls"))]
     etcd_files: Option<TlsConfig>,
 }
 
@@ -113,7 +113,7 @@ impl ServePlan {
             rules,
             setting_warnings: warnings::find(settings),
             rule_warnings,
-            #[cfg(all(feature = "etcd", feature = "tls"))]
+            #[cfg(all(feature = "etcd", feature = "rustls"))]
             etcd_files: settings
                 .locate_among(&["etcd-ca", "etcd-cert", "etcd-key"], etcd_files(args))?,
         })
@@ -122,9 +122,9 @@ impl ServePlan {
     /// Returns the certificates whose expiry times the metrics report.
     #[cfg(feature = "http")]
     pub(super) fn certificates(&self) -> Certificates {
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "rustls"))]
         return Certificates::default();
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         {
             let used = self.transport.tls_config().cloned();
             #[cfg(feature = "etcd")]
@@ -136,7 +136,7 @@ impl ServePlan {
     }
 
     /// Returns the warnings about certificates and keys.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(super) fn tls_warnings(&self) -> Vec<String> {
         let files = self.transport.tls_config().into_iter();
         #[cfg(feature = "etcd")]
@@ -154,7 +154,7 @@ impl ServePlan {
             // filtered out.
             tracing::warn!(target: "rm::audit", "{warning}");
         }
-        #[cfg(all(feature = "etcd", feature = "tls"))]
+        #[cfg(all(feature = "etcd", feature = "rustls"))]
         if let Some(files) = &self.etcd_files {
             files.remark();
         }
@@ -175,7 +175,7 @@ fn rule_context(args: &Rmd, transport: &Transport) -> RuleContext {
 /// Loads the TLS files for etcd, so that they are validated like all other TLS files. The files are
 /// read again for each connection, but an error at that point would only be reported as etcd being
 /// unreachable.
-#[cfg(all(feature = "etcd", feature = "tls"))]
+#[cfg(all(feature = "etcd", feature = "rustls"))]
 fn etcd_files(args: &Rmd) -> Result<Option<TlsConfig>, Failure> {
     let cluster = &args.cluster;
     let Some(ca) = cluster
@@ -294,7 +294,7 @@ fn read_password(path: &std::path::Path) -> Result<String, Failure> {
     }
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 pub(super) fn transport(settings: &DaemonSettings) -> Result<Transport, Failure> {
     let args = &settings.args;
     let keys = [
@@ -307,7 +307,7 @@ pub(super) fn transport(settings: &DaemonSettings) -> Result<Transport, Failure>
     settings.locate_among(&keys, args.tls.transport(args.tls_client_ca.as_ref()))
 }
 
-#[cfg(not(feature = "tls"))]
+#[cfg(not(feature = "rustls"))]
 pub(super) fn transport(settings: &DaemonSettings) -> Result<Transport, Failure> {
     settings.args.tls.transport()
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rm_node::Node;
 use rm_node::internal::{NodeExt as _, task};
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use rm_node::transport::Transport;
 
 use super::lock_types::{self, ResourceTypes};
@@ -25,7 +25,7 @@ pub(super) struct Reload {
     pub(super) argv: Vec<OsString>,
     pub(super) logs: Arc<Logs>,
     /// The node's transport, whose certificates are replaced on reload.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(super) transport: Transport,
     /// The resource types that the server was started with.
     pub(super) types: ResourceTypes,
@@ -73,7 +73,7 @@ impl Reload {
         }
         let plan = super::checked_plan(&newer, &self.types.all)?;
         // The TLS files may have changed even if their paths have not.
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if let Some(tls) = self.transport.tls_config() {
             tls.reload()
                 .map_err(|error| Failure::new(Exit::CONFIG, error))?;

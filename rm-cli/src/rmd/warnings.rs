@@ -120,7 +120,7 @@ impl SettingWarnings<'_> {
         if !args.serving.dlm {
             self.unused(&DLM_KEYS, "without dlm");
         }
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if args.tls.tls_ca.is_none() {
             self.unused(&["tls-server-name"], "without tls-ca");
         }
@@ -220,7 +220,7 @@ impl SettingWarnings<'_> {
     /// Reports servers on other hosts that this server will refuse to connect to.
     fn plain_text_peers(&mut self) {
         let args = &self.settings.args;
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if args.tls.tls_ca.is_some() {
             return;
         }

@@ -19,7 +19,7 @@ mod recipes;
 mod release;
 mod restarts;
 mod scenarios;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-ring")]
 mod setup;
 #[cfg(target_os = "linux")]
 mod supervision;

@@ -22,7 +22,7 @@ mod refusals;
 mod releases;
 mod rules;
 mod service;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-ring")]
 mod tls;
 #[cfg(target_os = "linux")]
 mod without_systemd;

@@ -8,7 +8,7 @@
     target_os = "linux",
     feature = "etcd",
     feature = "http",
-    feature = "tls"
+    feature = "tls-ring"
 ))]
 #![allow(clippy::print_stderr, reason = "a skipped test prints a notice")]
 

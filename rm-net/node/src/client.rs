@@ -137,8 +137,7 @@ impl Client {
     ///   addresses in `RM_ENDPOINTS`, or else this machine's agent, or else [`DEFAULT_ENDPOINT`].
     ///   The search for an agent continues until the client's first session.
     /// - Unless you configure TLS, the client uses the files in `RM_TLS_CA`, `RM_TLS_CERT` and
-    ///   `RM_TLS_KEY`, and the name in `RM_TLS_SERVER_NAME`. This needs the feature `tls` or
-    ///   `tls-no-provider`.
+    ///   `RM_TLS_KEY`, and the name in `RM_TLS_SERVER_NAME`. This needs a TLS feature.
     /// - The client [reads answers on your runtime](ClientBuilder::read_on_runtime), which must have
     ///   an I/O driver, as those of `#[tokio::main]` do.
     /// - The client is returned within 250 ms even if no server is reachable, so a service can start

@@ -8,7 +8,7 @@ mod exits;
 mod finishing_holders;
 mod first_use;
 mod forgotten_connections;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-ring")]
 mod from_env;
 mod handshake;
 mod idle_clients;

@@ -141,7 +141,7 @@ fn a_server_removes_its_relative_socket_after_chdir() {
     });
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-ring")]
 #[test]
 fn relative_tls_files_are_reloaded_from_their_directory_after_chdir() {
     use rm_net::{TlsConfig, TlsFiles};

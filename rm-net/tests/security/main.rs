@@ -2,8 +2,8 @@
 
 mod attack_table;
 mod hostile_sessions;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-ring")]
 mod identities;
 mod rules;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-ring")]
 mod tls;

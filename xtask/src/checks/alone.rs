@@ -25,11 +25,14 @@ const LIBRARIES: [&str; 8] = [
 /// dependencies, so cargo does not recompile them for each feature set.
 const FLOOR: [&str; 2] = ["--package", "rm-feature-floor"];
 
-/// Features of `rm-net` that already enable `cli`.
-const WITH_CLI: [&str; 3] = ["default", "http", "top"];
+/// Features of `rm-cli` that `rm-net` lacks, or that already enable its feature `cli`.
+const WITH_CLI: [&str; 4] = ["default", "http", "rustls", "top"];
 
-/// The alternative to `tls`, which a program can combine with any other feature.
+/// The TLS code without a provider, which a program can combine with any other feature.
 const NO_PROVIDER: &str = "tls-no-provider";
+
+/// A feature that compiles a large C library. The step `oldest-deps` builds it.
+const AWS_LC: &str = "tls-aws-lc";
 
 pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     for library in LIBRARIES {
@@ -47,7 +50,7 @@ pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
     // already checked.
     let of_cli = features("rm-cli")?;
     let of_cli = of_cli.filter(|name| !WITH_CLI.contains(&name.as_str()));
-    let of_net = features("rm-net")?;
+    let of_net = features("rm-net")?.filter(|name| *name != AWS_LC);
     let others = of_net.clone().filter(|name| *name != NO_PROVIDER);
 
     let mut sets = vec![String::new()];
@@ -57,8 +60,12 @@ pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
 
     for set in sets {
         let features = format!("--features={set}");
-        let selection = ["--package", "rm-net", "--no-default-features", &features];
+        let selection = ["--package", "rm-net", &features];
         clippy(workspace, &selection, &FLOOR, report)?;
     }
+
+    // The demo is the only build of the programs without TLS flags.
+    let demo = ["--package", "rm-cli", "--no-default-features"];
+    clippy(workspace, &demo, &FLOOR, report)?;
     Ok(())
 }

@@ -1,8 +1,9 @@
 //! The `oldest-deps` step, which adds the libraries to an existing service outside the workspace.
 //!
-//! The service is in `tests/outside`. It uses rustls's default provider, and the minimum version of
-//! each dependency of a client. Adding the libraries must replace none of its packages. The step
-//! then runs the service, and the tests of `rm_loom::app`, which relies on details of tokio.
+//! The service is in `tests/outside`. It uses each rustls provider in turn, and the minimum
+//! version of each dependency of a client. Adding the libraries must replace none of its packages.
+//! The step then runs the service, and the tests of `rm_loom::app`, which relies on details of
+//! tokio.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -33,8 +34,9 @@ const LIBRARIES: [&str; 10] = [
 const CLIENT: &[&str] = LIBRARIES.split_last().unwrap().1;
 
 /// Dependencies of [`LIBRARIES`] that belong to features that the service does not enable.
-const UNUSED: [&str; 10] = [
+const UNUSED: [&str; 11] = [
     "futures-util",
+    "hyper-util",
     "opentelemetry",
     "percent-encoding",
     "rusqlite",
@@ -46,8 +48,26 @@ const UNUSED: [&str; 10] = [
     "tracing-opentelemetry",
 ];
 
-/// The arguments of the service, one for each run.
-const CASES: [&str; 4] = ["own-tls-first", "lock-first", "no-provider", "no-tls-1.3"];
+/// The features that choose the providers of the service and of `rm-net`, with the cases to run.
+const BUILDS: [(&str, &[&str]); 3] = [
+    (
+        "aws-lc,rm-net/tls-no-provider",
+        &[
+            "own-tls-first",
+            "install-first",
+            "no-provider",
+            "no-tls-1.3",
+        ],
+    ),
+    (
+        "aws-lc,rm-net/tls-aws-lc",
+        &["own-tls-first", "lock-first", "no-tls-1.3"],
+    ),
+    (
+        "ring,rm-net/tls-ring",
+        &["own-tls-first", "lock-first", "no-tls-1.3"],
+    ),
+];
 
 /// The minimum version of each dependency, by name.
 type Minimums = BTreeMap<String, String>;
@@ -67,10 +87,12 @@ pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
 
     let client = target.join("client");
     create_service(workspace, &client, CLIENT, report)?;
-    cargo(&client, &["build"]).run(report)?;
     let service = target.join("debug/service").display().to_string();
-    for case in CASES {
-        Cargo::installed(workspace, &service, [case]).run(report)?;
+    for (features, cases) in BUILDS {
+        cargo(&client, &["build", "--features", features]).run(report)?;
+        for case in cases {
+            Cargo::installed(workspace, &service, [case]).run(report)?;
+        }
     }
 
     // `rm-loom` raises the minimum of tokio, so its tests need another lock file.

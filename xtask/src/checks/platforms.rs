@@ -30,8 +30,8 @@ const TYPE_CHECKS: [(&str, &str); 4] = [
         "check -p rm-net -p rm-cli -p rm-file -p rm-tests -p xtask --lib --bins --test files \
          --test conformance --example contender",
     ),
-    (ARM, "check -p rm-net -p rm-cli"),
-    (MUSL, "check -p rm-net -p rm-cli"),
+    (ARM, "check -p rm-net -p rm-cli --features cli"),
+    (MUSL, "check -p rm-net -p rm-cli --features cli"),
 ];
 
 /// The Rust toolchain for other targets.
@@ -117,7 +117,7 @@ pub(crate) fn type_check(workspace: &Workspace, report: &mut Report) -> Result<(
         });
     }
 
-    match toolchain.check(MSVC, "check -p rm-net --keep-going") {
+    match toolchain.check(MSVC, "check -p rm-net --features cli,etcd --keep-going") {
         Some(check) => result.and(expect_one_error(
             check,
             &workspace.target("unix-features.log"),
@@ -126,7 +126,7 @@ pub(crate) fn type_check(workspace: &Workspace, report: &mut Report) -> Result<(
     }
 }
 
-/// Checks that the default features fail on Windows with a single error, which names the remedy.
+/// Checks that the features for servers fail on Windows with one error, which names the remedy.
 fn expect_one_error(check: Cargo, log: &Path) -> Result<(), String> {
     eprintln!("$ {}", check.line());
     check.env("CARGO_TERM_COLOR", "never").logged(log)?;
@@ -134,7 +134,7 @@ fn expect_one_error(check: Cargo, log: &Path) -> Result<(), String> {
     let output = fs::read_to_string(log).unwrap_or_default();
     let is_error = |line: &&str| line.starts_with("error") && !line.contains("could not compile");
     match output.lines().filter(is_error).collect::<Vec<_>>()[..] {
-        [only] if only.contains("default-features = false") => Ok(()),
+        [only] if only.contains("disable the features") => Ok(()),
         _ => Err(format!(
             "expected one error about features that need Unix; see {}",
             log.display()

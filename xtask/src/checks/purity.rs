@@ -58,7 +58,7 @@ const EXTRA_LINKS: [(&str, &str); 4] = [
     ("rm-rwlock", "libc"),
 ];
 
-/// The crate that a minimal client depends on, with `default-features = false`.
+/// The crate that a minimal client depends on.
 const LEAN_CLIENT: &str = "rm-net";
 
 /// The crates that a minimal client links in addition to [`CORE`]. Any other dependency belongs
@@ -90,8 +90,66 @@ const LEAN: [&str; 24] = [
     "zmij",
 ];
 
-/// Fails if one of the `PURE` crates or a minimal client links a crate that is not allowed for it.
+/// Maximum number of packages that a minimal client builds, including those for macros.
+const LEAN_PACKAGES_MAX: usize = 60;
+
+/// Selections of packages and features, each with the rustls providers that it builds. A second
+/// provider would make a program's own TLS setup panic.
+const PROVIDERS: [(&str, &[&str]); 5] = [
+    (
+        "-p rm-net --features etcd,http,objects,opentelemetry,tls-no-provider,top,tower",
+        &[],
+    ),
+    ("-p rm-net --features cli,etcd,tls-aws-lc", &["aws-lc-rs"]),
+    ("-p rm-net --features cli,etcd,tls-ring", &["ring"]),
+    ("-p rm-cli", &["ring"]),
+    ("-p rm-python", &["ring"]),
+];
+
 pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
+    check_links(workspace)?;
+    check_client_size(workspace)?;
+    check_providers(workspace)
+}
+
+/// Returns the tree of the normal dependencies of `selection`.
+fn tree_of(workspace: &Workspace, selection: &str) -> Result<String, String> {
+    let tree = "tree --edges normal --prefix none --target x86_64-unknown-linux-gnu";
+    Cargo::new(workspace, tree.split(' ').chain(selection.split(' '))).output()
+}
+
+fn check_client_size(workspace: &Workspace) -> Result<(), String> {
+    let tree = tree_of(workspace, "-p rm-net")?;
+    let versions = tree
+        .lines()
+        .map(|line| Vec::from_iter(line.split(' ').take(2)));
+    let count = versions.collect::<BTreeSet<_>>().len();
+
+    println!("{LEAN_CLIENT}: {count} packages built");
+    if count > LEAN_PACKAGES_MAX {
+        return Err(format!(
+            "{LEAN_CLIENT} may build at most {LEAN_PACKAGES_MAX} packages"
+        ));
+    }
+    Ok(())
+}
+
+fn check_providers(workspace: &Workspace) -> Result<(), String> {
+    for (selection, expected) in PROVIDERS {
+        let tree = tree_of(workspace, selection)?;
+        let is_provider = |name: &&str| ["aws-lc-rs", "ring"].contains(name);
+        let found = Vec::from_iter(names(&tree).into_iter().filter(is_provider));
+        if found != expected {
+            return Err(format!(
+                "`{selection}` builds {found:?} instead of {expected:?}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if one of the `PURE` crates or a minimal client links a crate that is not allowed for it.
+fn check_links(workspace: &Workspace) -> Result<(), String> {
     let mut problems = Vec::new();
     for package in PURE.into_iter().chain([LEAN_CLIENT]) {
         // Macros run at compile time and link nothing into the crate.
@@ -107,8 +165,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
             "--target",
             "x86_64-unknown-linux-gnu",
         ];
-        let lean = (package == LEAN_CLIENT).then_some("--no-default-features");
-        let linked = Cargo::new(workspace, tree.into_iter().chain(lean)).output()?;
+        let linked = Cargo::new(workspace, tree).output()?;
         let excess = excess(package, &linked);
         println!(
             "{package}: {} crates linked, {} too many",

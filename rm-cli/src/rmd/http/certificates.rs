@@ -3,20 +3,20 @@
 
 use std::time::{Duration, SystemTime};
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use rm_node::internal::TlsConfigExt as _;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use rm_node::transport::{CertificateRole, TlsConfig};
 
 /// The certificate files to monitor.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Certificates {
     /// The server's own TLS files, which the transport keeps up to date.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     used: Option<TlsConfig>,
     /// The TLS files for etcd. The etcd client reads them for each connection, so this copy is
     /// reloaded here when they change.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     read: Option<TlsConfig>,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Expiry {
     pub(super) at: Duration,
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 impl Certificates {
     pub(crate) const fn new(used: Option<TlsConfig>, read: Option<TlsConfig>) -> Self {
         Self { used, read }
@@ -64,7 +64,7 @@ impl Certificates {
     }
 }
 
-#[cfg(not(feature = "tls"))]
+#[cfg(not(feature = "rustls"))]
 impl Certificates {
     #[expect(
         clippy::unused_self,
@@ -76,7 +76,7 @@ impl Certificates {
 }
 
 #[cfg_attr(
-    not(feature = "tls"),
+    not(feature = "rustls"),
     expect(dead_code, reason = "there are no certificates without TLS")
 )]
 fn since_1970(moment: SystemTime) -> Duration {

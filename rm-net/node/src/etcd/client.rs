@@ -92,7 +92,7 @@ impl EtcdConnection {
             endpoint: endpoint.into(),
             keys: KeyLayout::new(config.prefix.clone()),
             login,
-            is_secure: config.tls.is_some(),
+            is_secure: config.has_tls(),
             timeout: time_limit,
         };
         connection.log_in().await?;

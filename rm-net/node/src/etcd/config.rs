@@ -26,6 +26,7 @@ use crate::error::etcd::{CLUSTER_BYTES_MAX, CoordinatorError, ENDPOINTS_MAX};
 pub struct EtcdConfig {
     pub(super) endpoints: Vec<String>,
     pub(super) prefix: String,
+    #[cfg(feature = "rustls")]
     pub(super) tls: Option<EtcdTls>,
     pub(super) user: Option<(String, Password)>,
     pub(crate) wants_promises: bool,
@@ -35,6 +36,9 @@ pub struct EtcdConfig {
 ///
 /// All files are in PEM format. They are read for each new connection, so renewed certificates take
 /// effect without a restart.
+///
+/// Requires a TLS feature of `rm-net`.
+#[cfg(feature = "rustls")]
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct EtcdTls {
@@ -92,6 +96,7 @@ impl EtcdConfig {
         Ok(Self {
             endpoints,
             prefix: format!("/rm/{cluster}/"),
+            #[cfg(feature = "rustls")]
             tls: None,
             user: None,
             wants_promises: false,
@@ -130,6 +135,7 @@ impl EtcdConfig {
     /// # Errors
     ///
     /// Fails if an endpoint starts with `http://`.
+    #[cfg(feature = "rustls")]
     pub fn with_tls(mut self, tls: EtcdTls) -> Result<Self, CoordinatorError> {
         let mut plain = self.endpoints.iter().filter(|it| it.starts_with("http://"));
         if let Some(endpoint) = plain.next() {
@@ -159,6 +165,13 @@ impl EtcdConfig {
         self
     }
 
+    pub(super) const fn has_tls(&self) -> bool {
+        #[cfg(feature = "rustls")]
+        return self.tls.is_some();
+        #[cfg(not(feature = "rustls"))]
+        false
+    }
+
     #[cfg(feature = "rustls")]
     pub(crate) const fn tls_files(&self) -> Option<&EtcdTls> {
         self.tls.as_ref()
@@ -182,13 +195,13 @@ impl EtcdConfig {
     ///
     /// Fails if the endpoint starts with `https://` and no CA certificate is configured.
     pub(super) fn url(&self, endpoint: &str) -> Result<String, CoordinatorError> {
-        match &self.tls {
-            None if endpoint.starts_with("https://") => Err(CoordinatorError::NoAuthority {
+        match self.has_tls() {
+            false if endpoint.starts_with("https://") => Err(CoordinatorError::NoAuthority {
                 endpoint: endpoint.into(),
             }),
             _ if endpoint.contains("://") => Ok(endpoint.into()),
-            Some(_) => Ok(format!("https://{endpoint}")),
-            None => Ok(format!("http://{endpoint}")),
+            true => Ok(format!("https://{endpoint}")),
+            false => Ok(format!("http://{endpoint}")),
         }
     }
 }
@@ -196,10 +209,12 @@ impl EtcdConfig {
 impl fmt::Debug for EtcdConfig {
     /// Formats the configuration without the password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EtcdConfig")
+        let mut fields = f.debug_struct("EtcdConfig");
+        #[cfg(feature = "rustls")]
+        fields.field("tls", &self.tls);
+        fields
             .field("endpoints", &self.endpoints)
             .field("prefix", &self.prefix)
-            .field("tls", &self.tls)
             .field("wants_promises", &self.wants_promises)
             .field("user", &self.user.as_ref().map(|(name, _)| name))
             .finish()
@@ -251,6 +266,7 @@ mod tests {
         assert_eq!(config.prefix(), "/teams/storage/");
     }
 
+    #[cfg(feature = "rustls")]
     #[test]
     fn tls_is_all_or_nothing() {
         let config = EtcdConfig::new("c", "https://a:1").expect("good");

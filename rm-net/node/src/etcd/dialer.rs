@@ -8,10 +8,8 @@
 //! lock service. A node therefore stays with the etcd cluster that it knows while any address leads
 //! there. It adopts a cluster only if all addresses that answer belong to that cluster.
 
-use std::fs;
 use std::future::ready;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -19,13 +17,15 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use rm_core::coordination::Snapshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::Endpoint;
 
 use super::client::{EtcdConnection, reach_error, stall_limit, unreachable};
 use super::config::EtcdConfig;
 use super::position::EtcdPosition;
+#[cfg(feature = "rustls")]
+use super::tls::EtcdConnector;
 use crate::error::etcd::CoordinatorError;
-use crate::transport::{Transport, pem};
+use crate::transport::Transport;
 
 /// Timeout for a host name lookup that is not retried. The system resolver waits 5 s for each name
 /// server.
@@ -257,26 +257,20 @@ impl EtcdAttempt<'_> {
     async fn over(&self, route: Transport) -> Result<EtcdConnection, CoordinatorError> {
         let (endpoint, url) = (self.endpoint, self.config.url(self.endpoint)?);
         let bad = |error: tonic::transport::Error| reach_error(endpoint, &url, &error);
-        let named = Endpoint::from_shared(url.clone()).map_err(bad)?;
-        let name = named.uri().clone();
-        let tls = tls_config(
-            self.config,
-            name.host().unwrap_or_default().trim_matches(['[', ']']),
-        )?;
+        let name = Endpoint::from_shared(url.clone())
+            .map_err(bad)?
+            .uri()
+            .clone();
+        #[cfg(feature = "rustls")]
+        let connector = EtcdConnector::new(self.config, endpoint, &name)?;
 
         let connect = async {
             let socket = route.socket_of(address_of(endpoint)).await;
             let socket = socket.map_err(|error| unreachable(endpoint, error.to_string()))?;
-            let pinned = socket.zip(name.scheme_str());
-            let mut target = match pinned {
-                Some((socket, scheme)) => {
-                    Endpoint::from_shared(format!("{scheme}://{socket}")).map_err(bad)?
-                }
-                None => named,
-            };
-            if let Some(tls) = tls {
-                target = target.tls_config(tls).map_err(bad)?;
-            }
+            let address = socket.map_or_else(|| address_of(endpoint).into(), |it| it.to_string());
+
+            // With the scheme `https`, tonic would add its own TLS if the program has enabled that.
+            let target = Endpoint::from_shared(format!("http://{address}")).map_err(bad)?;
             let target = target
                 .origin(name.clone())
                 .connect_timeout(self.timeout)
@@ -284,6 +278,10 @@ impl EtcdAttempt<'_> {
                 .http2_keep_alive_interval(self.timeout)
                 .keep_alive_timeout(self.timeout)
                 .keep_alive_while_idle(true);
+            #[cfg(feature = "rustls")]
+            if let Some(connector) = connector {
+                return target.connect_with_connector(connector).await.map_err(bad);
+            }
             target.connect().await.map_err(bad)
         };
 
@@ -305,30 +303,6 @@ fn address_of(endpoint: &str) -> &str {
     endpoint
         .split_once("://")
         .map_or(endpoint, |(_, address)| address)
-}
-
-fn tls_config(
-    config: &EtcdConfig,
-    host: &str,
-) -> Result<Option<ClientTlsConfig>, CoordinatorError> {
-    let Some(files) = &config.tls else {
-        return Ok(None);
-    };
-    let mut tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(read(&files.ca)?));
-    if let Some((certificate, key)) = &files.identity {
-        tls = tls.identity(Identity::from_pem(read(certificate)?, read(key)?));
-    }
-    let name = files.server_name.as_deref().unwrap_or(host);
-    Ok(Some(tls.domain_name(name)))
-}
-
-fn read(path: &Path) -> Result<String, CoordinatorError> {
-    let unusable = |what: String| {
-        let path = path.into();
-        CoordinatorError::File { path, what }
-    };
-    let bytes = fs::read(path).map_err(|error| unusable(error.to_string()))?;
-    pem::normalize(&bytes).map_err(|why| unusable(why.into()))
 }
 
 #[cfg(all(test, feature = "testing"))]

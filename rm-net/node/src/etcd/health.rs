@@ -102,7 +102,7 @@ async fn check_one(
 /// Returns a warning if the connection is unencrypted and the endpoint is not a loopback address.
 fn connection_warning(config: &EtcdConfig, endpoint: &str) -> Option<String> {
     let address = endpoint.strip_prefix("http://").unwrap_or(endpoint);
-    let is_open = config.tls.is_none() && !is_loopback(address);
+    let is_open = !config.has_tls() && !is_loopback(address);
     is_open.then(|| "the connection is not encrypted: use --etcd-ca".into())
 }
 

@@ -41,7 +41,7 @@ use crate::sys::os::unix_socket::{self, UnixStream};
 pub(crate) mod discovery;
 pub(crate) mod early;
 mod listener;
-#[cfg(any(feature = "rustls", feature = "etcd"))]
+#[cfg(feature = "rustls")]
 pub(crate) mod pem;
 mod resolve;
 mod routes;
@@ -52,6 +52,8 @@ mod tls;
 
 pub(crate) use self::listener::{Caller, CallerAddress, Listeners, Unopened};
 pub(crate) use self::stream::Stream;
+#[cfg(all(feature = "etcd", feature = "rustls"))]
+pub(crate) use self::tls::tls_provider;
 #[cfg(feature = "rustls")]
 pub use self::tls::{CertificateRole, CertificateView, TlsConfig, TlsError, TlsFiles};
 pub use crate::address::{Address, AddressError, HostPort, UNIX_PATH_BYTES_MAX};
@@ -64,7 +66,7 @@ pub const SOCKET_MODE_DEFAULT: u32 = 0o600;
 /// The default allows only plaintext connections within this machine. Use [`tls`](Self::tls) or
 /// [`insecure`](Self::insecure) to connect to other machines.
 ///
-/// TLS requires the feature `tls` or `tls-no-provider` of `rm-net`.
+/// TLS requires the feature `tls-aws-lc`, `tls-ring` or `tls-no-provider` of `rm-net`.
 ///
 /// # Examples
 ///

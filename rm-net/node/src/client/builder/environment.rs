@@ -65,8 +65,8 @@ impl ClientBuilder {
             .find(|name| variable(name).is_some());
         match set.filter(|_| self.endpoints.iter().any(is_tcp)) {
             Some(name) => Err(format!(
-                "{name} is set, but this program has no TLS; enable the feature `tls` of rm-net, \
-                 or `tls-no-provider` if the program already uses rustls"
+                "{name} is set, but this program has no TLS; enable the feature `tls-aws-lc` or \
+                 `tls-ring` of rm-net"
             )),
             None => Ok(()),
         }

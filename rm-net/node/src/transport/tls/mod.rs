@@ -4,7 +4,7 @@
 //! diagnosis  explanations of TLS errors, with remedies
 //! files      loading of certificates and keys, with their validity periods and identities
 //! hints      hints for files in the wrong format, with the command that converts them
-//! provider   the choice between `ring` and the provider that the program has installed
+//! provider   the choice of the rustls provider
 //! recheck    checks that the certificate of an open connection is still accepted
 //! stream     a TLS connection that can be used from any thread
 //! ```
@@ -48,6 +48,8 @@ mod recheck;
 mod stream;
 
 pub use self::files::{CertificateRole, CertificateView};
+#[cfg(feature = "etcd")]
+pub(crate) use self::provider::select as tls_provider;
 pub(crate) use self::stream::{TlsProblem, TlsStream};
 
 const LOG_TARGET: &str = "rm_net::transport::tls";
@@ -117,8 +119,8 @@ impl TlsFiles {
 /// Clients and nodes reload the configuration automatically when its files change. Clones are cheap
 /// and share the same state, so a reload affects all of them.
 ///
-/// Requires the feature `tls` or `tls-no-provider` of `rm-net`. With `tls-no-provider`, install a
-/// rustls provider before you load a configuration.
+/// Requires the feature `tls-aws-lc`, `tls-ring` or `tls-no-provider` of `rm-net`. With the last,
+/// install a rustls provider before you load a configuration.
 ///
 /// # Examples
 ///
@@ -235,11 +237,11 @@ pub enum TlsError {
          CA that signed the server's certificate"
     )]
     Nothing,
-    /// The feature `tls-no-provider` is in use, and the program has installed no rustls provider.
+    /// No feature has chosen a rustls provider, and the program has installed none.
     #[error(
-        "cannot set up TLS, because no rustls crypto provider is installed: call \
-         `rustls::crypto::aws_lc_rs::default_provider().install_default()` at the start of \
-         `main`, or install another provider"
+        "cannot set up TLS, because no rustls crypto provider is installed: enable the feature \
+         `tls-ring` or `tls-aws-lc` of rm-net, or call `install_default()` on a provider at the \
+         start of `main`"
     )]
     NoProvider,
     /// The installed rustls provider cannot be used for TLS 1.3.
@@ -259,7 +261,7 @@ impl TlsConfig {
     /// # Errors
     ///
     /// Fails if a file cannot be read or parsed, or if the files are inconsistent with each other.
-    /// With the feature `tls-no-provider`, also fails if no suitable provider is installed.
+    /// Also fails if there is no suitable rustls provider.
     pub fn load(files: TlsFiles) -> Result<Self, TlsError> {
         let name = files.server_name.clone().map(|name| {
             let known = ServerName::try_from(name.clone());

@@ -1,10 +1,6 @@
 //! The choice of the rustls provider, which implements the cryptography.
 //!
-//! | Features | Provider |
-//! |---|---|
-//! | `tls` | `ring`, even if the program has installed another provider |
-//! | `tls-no-provider` | The installed provider |
-//! | Both | The installed provider, or else `ring` |
+//! The provider that the program has installed comes first, then `ring`, then `aws-lc-rs`.
 //!
 //! This crate never installs a provider, because that would change the program's own connections.
 //! It also avoids `ClientConfig::builder`, which panics if rustls cannot choose a provider.
@@ -16,12 +12,13 @@ use rustls::crypto::CryptoProvider;
 use super::TlsError;
 
 /// Returns the provider for a new configuration.
-pub(super) fn select() -> Result<Arc<CryptoProvider>, TlsError> {
-    let installed = CryptoProvider::get_default().filter(|_| cfg!(feature = "tls-no-provider"));
-    let provider = installed.cloned();
+pub(crate) fn select() -> Result<Arc<CryptoProvider>, TlsError> {
+    let provider = CryptoProvider::get_default().cloned();
 
-    #[cfg(feature = "tls")]
-    let provider = provider.or_else(|| Some(Arc::new(rustls::crypto::ring::default_provider())));
+    #[cfg(feature = "tls-ring")]
+    let provider = provider.or_else(|| Some(rustls::crypto::ring::default_provider().into()));
+    #[cfg(feature = "tls-aws-lc")]
+    let provider = provider.or_else(|| Some(rustls::crypto::aws_lc_rs::default_provider().into()));
 
     provider.ok_or(TlsError::NoProvider)
 }

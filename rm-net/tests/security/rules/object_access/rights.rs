@@ -239,7 +239,7 @@ async fn a_dialed_server_needs_the_member_right() {
     assert!(text.contains("lets anonymous member"), "{text}");
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-ring")]
 #[tokio::test]
 async fn an_object_connection_ends_when_its_ca_is_removed() {
     use rm_net::{TlsConfig, TlsFiles};
