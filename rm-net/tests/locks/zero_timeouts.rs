@@ -64,6 +64,16 @@ async fn upgrade_with_a_zero_timeout_recalls_cached_credit() {
 }
 
 #[tokio::test]
+async fn path_upgrade_with_a_zero_timeout_fails_with_busy_below_a_reader() {
+    let client = Client::in_process();
+    let _backup = client.path_lock("users").read().await.expect("free");
+    let mut guard = client.path_lock("users/ann").read().await.expect("free");
+
+    let outcome = guard.upgrade().timeout(ZERO).await;
+    assert!(matches!(outcome, Err(AcquireError::Busy { .. })));
+}
+
+#[tokio::test]
 async fn later_timeout_replaces_a_zero_timeout() {
     let lock = Client::in_process().rw_lock("x");
     let _guard = lock.write().await.expect("free");
