@@ -115,6 +115,22 @@ impl Keeper {
         }
     }
 
+    /// Returns a signal that the front has already received, while no command is running.
+    ///
+    /// Such a signal must prevent the command, but the front may not have forwarded it yet. A
+    /// stopped or dead front cannot answer, and the start of the command handles both cases.
+    pub(crate) async fn received_signal(&mut self) -> Option<Signal> {
+        self.request_echo();
+        loop {
+            match self.next_signal(CHECK_INTERVAL_MAX).await {
+                Some(signal) if FORWARDED.contains(&signal) => return Some(signal),
+                Some(ECHO) => return None,
+                _ if self.is_front_stopped() || self.is_front_dead() => return None,
+                Some(_) | None => {}
+            }
+        }
+    }
+
     /// Runs `cleanup` after the command. Ignores signals, but ends if the front dies.
     pub(crate) async fn complete(&mut self, cleanup: impl Future<Output = ()>) {
         let mut cleanup = pin!(cleanup);
