@@ -21,6 +21,7 @@ use crate::handover::history::roots;
 use crate::handover::report::ReportedLedger;
 use crate::id::{PeerId, ResourceKey};
 use crate::lease::LeaseTerms;
+use crate::ledger::{LedgerLoan, LoanHolder};
 use crate::runtime::Domain;
 use crate::time::Time;
 use crate::view::{Member, MemberState, View};
@@ -168,7 +169,14 @@ impl Lender {
         self.history.adopt(Arc::new(rootless));
         let until = now.after(LeaseTerms::wait(saved.lease));
         for saved in saved.books {
-            let ends = vec![until; saved.book.loans.len()];
+            // An expired loan without a known holder must not start another wait.
+            let end = |(loan, remaining): (&LedgerLoan<_>, &Duration)| match loan.lessee {
+                LoanHolder::Unknown if remaining.is_zero() => now,
+                LoanHolder::Unknown | LoanHolder::Party(_) => until,
+            };
+            let ends = (saved.book.loans.iter().zip(&saved.remaining))
+                .map(end)
+                .collect();
             let copy = LedgerCopy::own(version, saved.book, ends);
             let rootless = self.copies.entry(None).or_default();
             rootless.push((saved.type_id, saved.key), copy);
