@@ -16,4 +16,5 @@ mod random_tables;
 mod semaphore;
 mod semaphore_loans;
 mod semaphore_restart;
+mod semaphore_tries;
 mod tables;

@@ -249,3 +249,27 @@ fn semaphores_with_fences() {
     .with_fences()
     .explore(&scenarios);
 }
+
+/// The third `try` at an owner asks no other node, and the fourth asks for both.
+#[test]
+fn four_tries_gather_units_together() {
+    let takes = |node, units| Client::at(node).acquire(Units(units)).release();
+    let tries = |node| Client::at(node).try_acquire(Units(1)).release();
+    let one = &Tree::star(1);
+    let scenarios = [
+        scenario(
+            "at a debtor",
+            one,
+            [takes(0, 2), tries(1), tries(1), tries(1), tries(1)],
+        ),
+        scenario(
+            "at the root",
+            one,
+            [takes(1, 2), tries(0), tries(0), tries(0), tries(0)],
+        ),
+    ];
+    Family::new("semaphore of 4", &SemaphoreType::with_units(4))
+        .policies([Policy::Exact, Policy::adaptive(4)])
+        .orders(some_orders())
+        .explore(&scenarios);
+}

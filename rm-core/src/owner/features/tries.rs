@@ -11,6 +11,7 @@
 
 use core::time::Duration;
 
+use super::gathering::Duty;
 use crate::credit::{Classes, Level as _};
 use crate::id::{Class, Order};
 use crate::owner::walk::Walk;
@@ -42,6 +43,9 @@ pub(in crate::owner) enum TryRole {
     Leader,
     /// The request has asked after it was a follower.
     Successor,
+    /// The request [gathers units](super::gathering). Its oldest answer is to a question from the
+    /// time `asked_at`.
+    Gatherer { asked_at: Time, duty: Duty },
 }
 
 /// A leader that a walk has visited.
@@ -127,7 +131,7 @@ impl<T: ResourceType> Owner<T> {
         let is_late = match request.try_role {
             TryRole::New | TryRole::Follower { .. } => false,
             TryRole::Leader => self.has_want(request.order),
-            TryRole::Successor => true,
+            TryRole::Successor | TryRole::Gatherer { .. } => true,
         };
 
         // The leaders may be answered one after another, within half of a second time limit.
@@ -145,7 +149,7 @@ impl TryRole {
         match self {
             Self::New => *self = Self::Leader,
             Self::Follower { .. } => *self = Self::Successor,
-            Self::Leader | Self::Successor => {}
+            Self::Leader | Self::Successor | Self::Gatherer { .. } => {}
         }
         is_new
     }
@@ -154,8 +158,14 @@ impl TryRole {
         match self {
             Self::New => false,
             Self::Follower { has_asked, .. } => *has_asked,
-            Self::Leader | Self::Successor => true,
+            Self::Leader | Self::Successor | Self::Gatherer { .. } => true,
         }
+    }
+
+    /// Returns `true` if the answers to an older request are expected to decide this one.
+    pub(in crate::owner) fn relies_on_leader(&self) -> bool {
+        matches!(self, Self::Follower { .. })
+            || self.duty().is_some_and(|duty| duty != Duty::Leader)
     }
 
     fn follows(&self, order: Order) -> bool {
