@@ -47,10 +47,12 @@ fn blocking_request_times_out_without_a_running_runtime() {
 }
 
 #[tokio::test]
-async fn blocking_request_times_out_on_a_single_threaded_runtime() {
+async fn blocking_request_times_out_while_a_single_threaded_runtime_is_blocked() {
     let cluster = Cluster::start().await;
     let clients = [cluster.client("a").await, cluster.client("b").await];
-    assert_blocking_request_times_out(&clients);
+    thread::scope(|scope| {
+        scope.spawn(|| assert_blocking_request_times_out(&clients));
+    });
 }
 
 #[test]
