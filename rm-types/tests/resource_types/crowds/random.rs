@@ -286,7 +286,7 @@ impl Run {
             if action == shutdown_at {
                 let last = &self.net.nodes[self.clients[self.clients.len() - 1]];
                 let within = Duration::from_secs(3_600);
-                let future = match self.random.index(2) {
+                let future = match action % 2 {
                     0 => last.shut_down_gracefully(Scope::Everything, within),
                     _ => last.shut_down_after_holders(within),
                 };
