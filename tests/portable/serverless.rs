@@ -31,7 +31,7 @@ fn model_of_the_readme_passes() {
 
 #[test]
 fn model_finds_an_update_under_a_read_lock() {
-    let outcome = rm_loom::app::Model::new().try_check(|world| {
+    let outcome = rm_loom::app::Model::lenient().try_check(|world| {
         let count = world.shared("count", 0);
         for name in ["web-1", "web-2"] {
             let count = count.clone();

@@ -126,7 +126,7 @@ fn kind<T>(result: Result<T, AcquireError>) -> String {
 fn outcomes_in_model(call: Call) -> BTreeSet<String> {
     let outcomes = Rc::new(RefCell::new(BTreeSet::new()));
     let all = Rc::clone(&outcomes);
-    Model::new().lease_loss().check(move |world| {
+    Model::lenient().lease_loss().check(move |world| {
         let clients = Clients {
             first: world.node("first").client().clone(),
             second: world.node("second").client().clone(),

@@ -11,19 +11,23 @@
 //!
 //! # Examples
 //!
+//! This update has no fencing token, so the model finds that the expiry of a lease can lose it:
+//!
 //! ```
-//! rm_loom::app::Model::new().check(|world| {
-//!     let count = world.shared("count", 0);
+//! let verdict = rm_loom::app::Model::strict().try_check(|world| {
+//!     let (count, done) = (world.shared("count", 0), world.shared("done", 0));
 //!     for name in ["web-1", "web-2"] {
-//!         let count = count.clone();
+//!         let (count, done) = (count.clone(), done.clone());
 //!         world.node(name).spawn(async move |node| {
 //!             let _guard = node.rw_lock("count").write_owned().await?;
 //!             count.set(count.get() + 1);
+//!             done.update(|done| *done += 1);
 //!             Ok(())
 //!         });
 //!     }
-//!     world.finally(move || assert_eq!(count.get(), 2));
+//!     world.finally(move || assert_eq!(count.get(), done.get(), "an update was lost"));
 //! });
+//! assert!(verdict.unwrap_err().message.contains("an update was lost"));
 //! ```
 //!
 //! # Requirements for your code
@@ -102,7 +106,10 @@ const BUILT_IN_TYPES: [(TypeId, RegisterType); 7] = [
     (SequenceType::ID, SequenceType::register),
 ];
 
-/// The configuration of a model. See the [module documentation](self) for an example.
+/// The configuration of a model, whose nodes have the built-in resource types.
+///
+/// Choose the faults with [`strict`](Self::strict) or [`lenient`](Self::lenient). See the
+/// [module documentation](self) for an example.
 #[derive(Clone, Debug)]
 #[must_use = "a model does nothing until you call `check`"]
 pub struct Model {
@@ -128,9 +135,13 @@ enum ModelStrategy {
 }
 
 impl Model {
-    /// Creates a model whose nodes have the built-in resource types. Its only fault is that tasks
-    /// or store requests are slow, while any number of timers fire.
-    pub fn new() -> Self {
+    /// Creates a model in which no lock is lost, no request fails and no task is canceled. Its only
+    /// fault is that tasks or store requests are slow, while any number of timers fire.
+    ///
+    /// This model passes code that loses an update when a lease expires. Prefer
+    /// [`strict`](Self::strict), unless the property cannot survive the loss of a lock, like the
+    /// limit of a semaphore.
+    pub fn lenient() -> Self {
         Self {
             types: Trial::new(RwLockType::default()),
             preemptions: None,
@@ -148,9 +159,13 @@ impl Model {
 
     /// Creates a model with [`lease_loss`](Self::lease_loss),
     /// [`failed_requests`](Self::failed_requests), [`cancellation`](Self::cancellation) and
-    /// [`forbid_wait_cycles`](Self::forbid_wait_cycles).
+    /// [`forbid_wait_cycles`](Self::forbid_wait_cycles), in addition to the slow tasks of a
+    /// [`lenient`](Self::lenient) model.
     pub fn strict() -> Self {
-        let faults = Self::new().lease_loss().failed_requests().cancellation();
+        let faults = Self::lenient()
+            .lease_loss()
+            .failed_requests()
+            .cancellation();
         faults.forbid_wait_cycles()
     }
 
@@ -191,7 +206,7 @@ impl Model {
         self
     }
 
-    /// Removes the default fault, in which running tasks are slow while other tasks' timers fire.
+    /// Removes the fault in which running tasks are slow while other tasks' timers fire.
     /// Use this if your scenario orders its tasks by sleeping.
     pub const fn without_early_timers(mut self) -> Self {
         self.fires_timers_early = false;
@@ -296,11 +311,5 @@ impl Model {
             .into_iter()
             .filter(|&(_, is_enabled)| is_enabled && self.faults > 0);
         enabled.map(|(kind, _)| kind).collect()
-    }
-}
-
-impl Default for Model {
-    fn default() -> Self {
-        Self::new()
     }
 }

@@ -132,7 +132,7 @@ mod tests {
         reason = "the watchdog reports this mistake"
     )]
     fn message_under_a_guard(step: impl AsyncFn(&Shared<u8>) + Copy + 'static) -> String {
-        let verdict = Model::new().explore(move |world| {
+        let verdict = Model::lenient().explore(move |world| {
             let (hidden, row) = (Arc::<Mutex<()>>::default(), world.shared("row", 0));
             for _ in 0..2 {
                 let (hidden, row) = (Arc::clone(&hidden), row.clone());

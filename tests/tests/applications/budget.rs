@@ -15,7 +15,7 @@ fn five_writers(world: &World) {
 
 #[test]
 fn default_budget_is_a_number_of_executions() {
-    let report = Model::new().faults(0).explore(five_writers).unwrap();
+    let report = Model::lenient().faults(0).explore(five_writers).unwrap();
     assert!(report.to_string().contains("default budget"), "{report}");
     assert_eq!(report.executions, 3_000);
 }

@@ -12,7 +12,8 @@ rm_net::lock_type! {
 #[tokio::test]
 async fn journal_works() -> Result<(), Box<dyn std::error::Error>> {
     rm_net::verify::verify_table(Journal)?;
-    rm_loom::app::Model::new().register(Journal).check(|world| {
+    let model = rm_loom::app::Model::lenient().register(Journal);
+    model.check(|world| {
         let last = world.shared("last", "");
         for (name, mode) in [("a", Mode::Read), ("b", Mode::Append)] {
             let last = last.clone();

@@ -14,14 +14,14 @@ use super::tickers::Verdict as _;
 const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) fn assert_fails(expected: &str, scenario: impl Fn(&World) + 'static) {
-    let failure = Model::new().verdict(scenario).expect_err(expected);
+    let failure = Model::lenient().verdict(scenario).expect_err(expected);
     assert!(failure.message.contains(expected), "{failure}");
     assert!(failure.trace.lines().count() < 70, "{failure}");
 }
 
 #[test]
 fn deadline_ends_a_deadlock_on_one_node() {
-    Model::new().check(|world| {
+    Model::lenient().check(|world| {
         for names in [["a", "b"], ["b", "a"]] {
             world.node("web").spawn(async move |node| {
                 let [first, second] = names.map(|name| node.rw_lock(name));
@@ -68,7 +68,7 @@ fn race_on_a_loom_atomic_under_a_read_lock_is_found() {
 
 #[test]
 fn process_local_lock_serializes_three_tasks() {
-    Model::new().preemptions(1).check(|world| {
+    Model::lenient().preemptions(1).check(|world| {
         let count = Guarded::new(RwLock::default(), 0);
         for count in vec![count.clone(); 3] {
             world.node("web").spawn(async move |_| {
@@ -82,7 +82,7 @@ fn process_local_lock_serializes_three_tasks() {
 
 #[test]
 fn polling_loop_that_sleeps_terminates() {
-    Model::new().check(|world| {
+    Model::lenient().check(|world| {
         for name in ["a", "b"] {
             world.node(name).spawn(async |node| {
                 while node.path_lock("x").try_write().await.is_err() {
@@ -121,7 +121,7 @@ fn task_limit_is_reported() {
 
 #[test]
 fn missing_release_ordering_is_found_by_loom() {
-    let failure = Model::new().verdict(|world| {
+    let failure = Model::lenient().verdict(|world| {
         let cells = Rc::new([AtomicU32::new(0), AtomicU32::new(0)]);
         let published = Rc::clone(&cells);
         world.node("web").spawn(async move |_| {
@@ -170,7 +170,7 @@ fn tasks_without_a_loom_thread_do_not_hide_a_race() {
 #[test]
 fn tasks_without_a_loom_thread_run_before_the_final_check() {
     let add = |count: &AtomicU32| _ = count.fetch_add(1, Ordering::SeqCst);
-    let model = Model::new().faults(0).preemptions(1);
+    let model = Model::lenient().faults(0).preemptions(1);
     let report = model.explore(move |world| count_with_helpers(world, add));
     assert!(report.unwrap().to_string().contains("only in three tasks"));
 }
@@ -189,7 +189,7 @@ fn count_under_a_lock(world: &World) {
 
 #[test]
 fn lock_orders_a_loom_atomic_while_a_spawned_task_exists() {
-    Model::new().faults(0).preemptions(1).check(|world| {
+    Model::lenient().faults(0).preemptions(1).check(|world| {
         count_under_a_lock(world);
         tokio::spawn(std::future::pending::<()>());
     });
@@ -198,16 +198,19 @@ fn lock_orders_a_loom_atomic_while_a_spawned_task_exists() {
 #[test]
 fn lock_orders_a_loom_atomic_between_slow_tasks() {
     // In this schedule, the tasks are slow from the first sleep on.
-    Model::new().preemptions(1).replay("0e0").check(|world| {
-        for name in ["timer", "other"] {
-            world.node(name).spawn_background(async |_| {
-                loop {
-                    tokio::time::sleep(SECOND).await;
-                }
-            });
-        }
-        count_under_a_lock(world);
-    });
+    Model::lenient()
+        .preemptions(1)
+        .replay("0e0")
+        .check(|world| {
+            for name in ["timer", "other"] {
+                world.node(name).spawn_background(async |_| {
+                    loop {
+                        tokio::time::sleep(SECOND).await;
+                    }
+                });
+            }
+            count_under_a_lock(world);
+        });
 }
 
 #[test]
@@ -220,7 +223,7 @@ fn spawned_task_keeps_its_loom_atomic_until_it_is_dropped() {
         }
     }
 
-    Model::new().faults(0).preemptions(1).check(|world| {
+    Model::lenient().faults(0).preemptions(1).check(|world| {
         for seconds in [2, 3] {
             world.node("web").spawn(async move |node| {
                 node.sleep(seconds * SECOND).await;
@@ -240,20 +243,22 @@ fn spawned_task_keeps_its_loom_atomic_until_it_is_dropped() {
 
 /// Counts under a write lock in a loom atomic, and returns the report.
 fn count_with_loom(tasks: u32, is_random: bool) -> Report {
-    let report = Model::new().time_limit(SECOND / 2).verdict(move |world| {
-        let count = Arc::new(AtomicU32::new(0));
-        for count in vec![count.clone(); tasks as usize] {
-            world.node("web").spawn(async move |node| {
-                let _writer = node.rw_lock("x").write_owned().await?;
-                if is_random && RandomState::new().hash_one(0).is_multiple_of(2) {
-                    drop(node.rw_lock("y").read().await?);
-                }
-                count.store(count.load(Ordering::SeqCst) + 1, Ordering::SeqCst);
-                Ok(())
-            });
-        }
-        world.finally(move || assert_eq!(count.load(Ordering::SeqCst), tasks));
-    });
+    let report = Model::lenient()
+        .time_limit(SECOND / 2)
+        .verdict(move |world| {
+            let count = Arc::new(AtomicU32::new(0));
+            for count in vec![count.clone(); tasks as usize] {
+                world.node("web").spawn(async move |node| {
+                    let _writer = node.rw_lock("x").write_owned().await?;
+                    if is_random && RandomState::new().hash_one(0).is_multiple_of(2) {
+                        drop(node.rw_lock("y").read().await?);
+                    }
+                    count.store(count.load(Ordering::SeqCst) + 1, Ordering::SeqCst);
+                    Ok(())
+                });
+            }
+            world.finally(move || assert_eq!(count.load(Ordering::SeqCst), tasks));
+        });
     report.unwrap()
 }
 
@@ -281,7 +286,7 @@ fn hold_loom_mutex_during_a_step(world: &World, tasks: usize) {
 
 #[test]
 fn loom_mutex_protects_shared_data() {
-    let model = Model::new().exhaustive();
+    let model = Model::lenient().exhaustive();
     model.check(|world| hold_loom_mutex_during_a_step(world, 2));
 }
 

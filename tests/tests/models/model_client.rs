@@ -8,7 +8,7 @@ use super::model_basics::assert_fails;
 
 #[test]
 fn follower_sees_the_leader() {
-    Model::new().check(|world| {
+    Model::lenient().check(|world| {
         world.node("leader").spawn_background(async |node| {
             let _guard = node
                 .rw_lock("leader")
@@ -33,7 +33,7 @@ fn follower_sees_the_leader() {
 
 #[test]
 fn close_frees_the_locks_and_ends_the_guards() {
-    Model::new().check(|world| {
+    Model::lenient().check(|world| {
         world.node("closing").spawn(async |node| {
             let (client, lock) = (node.client(), node.rw_lock("x"));
             let guard = lock.write_owned().await.unwrap();
@@ -54,7 +54,7 @@ fn close_frees_the_locks_and_ends_the_guards() {
 
 #[test]
 fn client_has_the_built_in_types() {
-    Model::new().check(|world| {
+    Model::lenient().check(|world| {
         world.node("web").spawn(async |node| {
             node.client().sequence("orders").next().await?;
             Ok(())

@@ -36,7 +36,7 @@ fn transfers(model: Model, second: [&'static str; 2], timer: Timer) -> Result<Re
 #[test]
 fn timeout_that_ends_a_deadlock_fails() {
     for timer in [Timer::OfRequest, Timer::OfTokio] {
-        let failure = transfers(Model::new().forbid_wait_cycles(), ["ben", "ann"], timer);
+        let failure = transfers(Model::lenient().forbid_wait_cycles(), ["ben", "ann"], timer);
         let expected = "a timeout ends a deadlock";
         assert!(failure.unwrap_err().message.starts_with(expected));
     }
@@ -45,7 +45,7 @@ fn timeout_that_ends_a_deadlock_fails() {
 #[test]
 fn timeouts_in_the_right_lock_order_pass() {
     for timer in [Timer::OfRequest, Timer::OfTokio] {
-        let model = Model::new().forbid_wait_cycles().exhaustive();
+        let model = Model::lenient().forbid_wait_cycles().exhaustive();
         let report = transfers(model, ["ann", "ben"], timer);
         assert_eq!(report.unwrap().wait_cycle, None);
     }
@@ -53,13 +53,13 @@ fn timeouts_in_the_right_lock_order_pass() {
 
 #[test]
 fn tolerated_deadlock_is_a_warning() {
-    let report = transfers(Model::new(), ["ben", "ann"], Timer::OfRequest).unwrap();
+    let report = transfers(Model::lenient(), ["ben", "ann"], Timer::OfRequest).unwrap();
     assert!(report.to_string().contains("warning: a timeout ends"));
 }
 
 #[test]
 fn semaphore_with_a_slow_holder_is_no_cycle() {
-    Model::new()
+    Model::lenient()
         .forbid_wait_cycles()
         .preemptions(0)
         .check(|world| {
@@ -92,14 +92,14 @@ fn ignore_errors(world: &World) {
 
 #[test]
 fn ignored_error_is_found_only_with_failed_requests() {
-    Model::new().check(ignore_errors);
-    let failure = Model::new().failed_requests().verdict(ignore_errors);
+    Model::lenient().check(ignore_errors);
+    let failure = Model::lenient().failed_requests().verdict(ignore_errors);
     assert!(failure.unwrap_err().trace.contains("fails (injected)"));
 }
 
 #[test]
 fn upgrade_times_out_without_a_rival() {
-    let failure = Model::new().failed_requests().verdict(|world| {
+    let failure = Model::lenient().failed_requests().verdict(|world| {
         world.node("web").spawn(async |node| {
             let reader = node.rw_lock("x").upgradable_read_owned().await?;
             let outcome = reader.upgrade().timeout(TIMEOUT).or_release().await;
@@ -126,11 +126,11 @@ fn three_attempts(world: &World) {
 
 #[test]
 fn bug_that_needs_three_faults_is_found_with_three() {
-    Model::new()
+    Model::lenient()
         .failed_requests()
         .faults(2)
         .check(three_attempts);
-    let model = Model::new().failed_requests().faults(3);
+    let model = Model::lenient().failed_requests().faults(3);
     assert!(model.verdict(three_attempts).is_err());
 }
 
@@ -160,7 +160,7 @@ async fn move_everything(store: &impl Store) {
 }
 
 fn one_transfer(is_detached: bool) -> Result<Report, Failure> {
-    Model::new().cancellation().verdict(move |world| {
+    Model::lenient().cancellation().verdict(move |world| {
         let balances = world.shared("balances", [5, 0]);
         let store = balances.clone();
         let transfer = async move |_| {
@@ -206,7 +206,7 @@ fn trace_shows_a_read_at_the_line_that_calls_the_trait() {
 
 #[test]
 fn task_is_canceled_while_it_sleeps() {
-    let failure = Model::new().cancellation().verdict(|world| {
+    let failure = Model::lenient().cancellation().verdict(|world| {
         let is_busy = world.shared("is_busy", false);
         let flag = is_busy.clone();
         world.node("web").spawn(async move |_| {

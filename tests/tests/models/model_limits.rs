@@ -7,7 +7,7 @@ use rm_loom::app::Model;
 
 #[test]
 fn two_limits_of_a_name_take_turns() {
-    Model::new().check(|world| {
+    Model::lenient().check(|world| {
         let holders = world.shared("holders", 0);
         for (name, limit) in [("old", 2), ("new", 3)] {
             let holders = holders.clone();
@@ -26,7 +26,7 @@ fn two_limits_of_a_name_take_turns() {
 fn try_with_another_limit_can_fail_or_succeed() {
     let outcomes = Rc::new(Cell::new([false; 2]));
     let seen = Rc::clone(&outcomes);
-    Model::new().check(move |world| {
+    Model::lenient().check(move |world| {
         let (work, seen) = (world.shared("work", 0), Rc::clone(&seen));
         world.node("old").spawn(async move |node| {
             let _permit = node.semaphore("slots", 2).acquire_owned(1).await?;

@@ -30,7 +30,7 @@ pub(crate) fn pair<T: Default + 'static>(
 }
 
 fn model() -> Model {
-    Model::new().faults(0).preemptions(1)
+    Model::lenient().faults(0).preemptions(1)
 }
 
 #[track_caller]
@@ -41,7 +41,7 @@ pub(crate) fn assert_warns(verdict: Result<Report, Failure>, warning: &str) {
 
 #[track_caller]
 fn assert_replays(expected: &str, scenario: impl Fn(&World) + Copy + 'static) {
-    let model = Model::new().faults(0);
+    let model = Model::lenient().faults(0);
     let failure = model.verdict(scenario).unwrap_err();
     assert!(failure.message.contains(expected), "{failure}");
     assert!(failure.trace.contains("is preempted"), "{failure}");
@@ -158,7 +158,7 @@ fn forced_yield_does_not_cancel_a_branch() {
 
 #[test]
 fn forced_yield_does_not_cause_a_timeout() {
-    Model::new().check(pair::<()>(async |_, _, index| {
+    Model::lenient().check(pair::<()>(async |_, _, index| {
         let mutex = Mutex::new(());
         let work = async {
             for _ in 0..3 {

@@ -16,10 +16,10 @@ use super::tickers::Ticker;
 /// Asserts that the scenario fails, and that a replay fails in the same way.
 #[track_caller]
 pub(crate) fn assert_fails(expected: &str, scenario: impl Fn(&World) + Copy + 'static) {
-    let failure = Model::new().explore(scenario).unwrap_err();
+    let failure = Model::lenient().explore(scenario).unwrap_err();
     assert!(failure.message.contains(expected), "{failure}");
 
-    let replay = Model::new().replay(failure.replay.as_deref().unwrap());
+    let replay = Model::lenient().replay(failure.replay.as_deref().unwrap());
     assert_eq!(replay.explore(scenario), Err(failure));
 }
 
@@ -54,7 +54,7 @@ fn lock_both(mutexes: &[Mutex<()>; 2], first: usize) {
 
 #[test]
 fn steps_under_a_guard_are_exhaustive() {
-    let verdict = Model::new().preemptions(1).explore(|world| {
+    let verdict = Model::lenient().preemptions(1).explore(|world| {
         let state = Arc::new((Mutex::new(()), world.shared("row", 0)));
         for state in [Arc::clone(&state), Arc::clone(&state)] {
             world.node("web").spawn(async move |node| {
@@ -98,16 +98,17 @@ fn readers_overlap() {
 
 #[test]
 fn spawned_task_waits_for_a_preempted_holder() {
-    let verdict = Model::new().explore(pair::<Section>(async |_, section, index| match index {
-        0 => section.run(),
-        _ => tokio::spawn(async move { section.run() }).await.unwrap(),
-    }));
+    let verdict =
+        Model::lenient().explore(pair::<Section>(async |_, section, index| match index {
+            0 => section.run(),
+            _ => tokio::spawn(async move { section.run() }).await.unwrap(),
+        }));
     assert_warns(verdict, "used a mutex or an atomic");
 }
 
 #[test]
 fn blocking_closure_waits_for_a_preempted_holder() {
-    Model::new().check(pair::<Section>(async |_, section, index| match index {
+    Model::lenient().check(pair::<Section>(async |_, section, index| match index {
         0 => section.run(),
         _ => tokio::task::spawn_blocking(move || section.run())
             .await
@@ -117,7 +118,7 @@ fn blocking_closure_waits_for_a_preempted_holder() {
 
 #[test]
 fn closure_of_a_store_stays_atomic() {
-    Model::new().check(|world| {
+    Model::lenient().check(|world| {
         let row = world.shared("row", ());
         let section = Arc::<Section>::default();
         for _ in 0..2 {
@@ -133,21 +134,21 @@ fn closure_of_a_store_stays_atomic() {
 
 #[tokio::test]
 async fn mutex_works_in_an_async_test() {
-    Model::new().check(pair::<Section>(async |_, section, _| section.run()));
+    Model::lenient().check(pair::<Section>(async |_, section, _| section.run()));
 }
 
 #[test]
 fn contention_under_loom_is_sampled() {
     let scenario = pair::<(Section, sync::atomic::AtomicU8)>(async |_, state, _| state.0.run());
     assert_warns(
-        Model::new().faults(0).explore(scenario),
+        Model::lenient().faults(0).explore(scenario),
         "cannot wait for a lock",
     );
 }
 
 #[test]
 fn crashed_holder_qualifies_the_pass() {
-    let verdict = Model::new().crashes().preemptions(1).explore(|world| {
+    let verdict = Model::lenient().crashes().preemptions(1).explore(|world| {
         let section = Arc::<Section>::default();
         for name in ["web-1", "web-2"] {
             let section = Arc::clone(&section);
@@ -163,7 +164,7 @@ fn crashed_holder_qualifies_the_pass() {
 
 #[test]
 fn equal_orders_pass() {
-    Model::new().check(pair(async |_, mutexes, _| lock_both(&mutexes, 0)));
+    Model::lenient().check(pair(async |_, mutexes, _| lock_both(&mutexes, 0)));
 }
 
 #[test]
@@ -246,7 +247,7 @@ fn explore_cleanup<T: Default + 'static>(
         drop(node.rw_lock("x").write().await);
         std::mem::forget(on_cancel);
     });
-    Model::new().cancellation().explore(scenario)
+    Model::lenient().cancellation().explore(scenario)
 }
 
 #[test]
@@ -277,13 +278,13 @@ fn canceled_task_behind_a_guard_across_an_await_is_a_deadlock() {
 
 #[test]
 fn report_counts_the_operations_of_one_execution() {
-    let verdict = Model::new().explore(pair::<Section>(async |_, section, _| section.run()));
+    let verdict = Model::lenient().explore(pair::<Section>(async |_, section, _| section.run()));
     assert_warns(verdict, "operations of `steps`: up to 6 in one execution");
 }
 
 #[test]
 fn report_explains_that_no_task_used_steps() {
-    let verdict = Model::new().explore(|world| {
+    let verdict = Model::lenient().explore(|world| {
         Section::default().run();
         pair::<()>(async |_, _, _| {})(world);
     });
@@ -292,13 +293,13 @@ fn report_explains_that_no_task_used_steps() {
 
 #[test]
 fn report_names_the_hidden_locks_even_if_tasks_use_steps() {
-    let verdict = Model::new().explore(pair::<Section>(async |_, section, _| section.run()));
+    let verdict = Model::lenient().explore(pair::<Section>(async |_, section, _| section.run()));
     assert_warns(verdict, "locks and atomics of `std` itself");
 }
 
 #[test]
 fn panic_does_not_poison_the_mutex_of_another_task() {
-    Model::new().check(pair::<Section>(async |_, section, index| match index {
+    Model::lenient().check(pair::<Section>(async |_, section, index| match index {
         0 => section.run(),
         _ => drop(catch_unwind(|| {
             let _cleanup = LockOnDrop(&section.mutex);
@@ -347,8 +348,8 @@ fn assert_never_unwinds(scenario: impl Fn(&World) + Send + 'static) {
     let correct = pair::<()>(async |_, _, _| {});
     let explore = move || {
         [
-            Model::new().explore(scenario),
-            Model::new().explore(correct),
+            Model::lenient().explore(scenario),
+            Model::lenient().explore(correct),
         ]
     };
     let verdicts = std::thread::spawn(explore).join().unwrap();
@@ -387,7 +388,7 @@ fn waker_waits_for_a_preempted_holder() {
         }
     }
 
-    Model::new().check(pair::<Section>(async |node, section, index| {
+    Model::lenient().check(pair::<Section>(async |node, section, index| {
         if index == 0 {
             return section.run();
         }
@@ -421,7 +422,7 @@ fn poison_and_recover() {
 #[test]
 fn panic_poisons_within_and_outside_a_model() {
     poison_and_recover();
-    Model::new()
+    Model::lenient()
         .preemptions(0)
         .check(pair::<()>(async |_, _, _| poison_and_recover()));
 }

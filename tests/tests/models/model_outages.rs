@@ -27,7 +27,7 @@ fn failure_of(model: Model, task: impl AsyncFn(Node, Node) -> Outcome + Copy + '
 
 #[test]
 fn lock_without_a_holder_is_busy() {
-    let failure = failure_of(Model::new().lease_loss(), async |first, second| {
+    let failure = failure_of(Model::lenient().lease_loss(), async |first, second| {
         drop(first.rw_lock("x").write().await?);
         let outcome = second.rw_lock("x").try_write_owned().await;
         assert!(!matches!(outcome, Err(AcquireError::Busy { .. })));
@@ -41,7 +41,7 @@ fn lock_without_a_holder_is_busy() {
 
 #[test]
 fn lock_of_a_crashed_node_is_busy_until_its_lease_expires() {
-    let failure = Model::new().crashes().verdict(|world| {
+    let failure = Model::lenient().crashes().verdict(|world| {
         let (released, is_released) = oneshot::channel();
         world.node("first").spawn(async |node| {
             drop(node.rw_lock("x").write().await?);
@@ -61,7 +61,10 @@ fn lock_of_a_crashed_node_is_busy_until_its_lease_expires() {
 
 #[test]
 fn writer_is_unavailable() {
-    for model in [Model::new().lease_loss(), Model::new().failed_requests()] {
+    for model in [
+        Model::lenient().lease_loss(),
+        Model::lenient().failed_requests(),
+    ] {
         let failure = failure_of(model, async |first, second| {
             let _guard = first.rw_lock("x").write_owned().await?;
             second.rw_lock("x").writer().await.unwrap();
@@ -73,7 +76,7 @@ fn writer_is_unavailable() {
 
 #[test]
 fn outage_can_outlast_the_lease() {
-    let failure = failure_of(Model::new().lease_loss(), async |first, _| {
+    let failure = failure_of(Model::lenient().lease_loss(), async |first, _| {
         let guard = first.rw_lock("x").write_owned().await?;
         sleep(LEASE + SECOND).await;
         assert!(guard.is_valid() || first.client().is_connected());
@@ -87,7 +90,7 @@ fn outage_can_outlast_the_lease() {
 
 #[test]
 fn outage_can_end_before_the_lease() {
-    let failure = failure_of(Model::new().lease_loss(), async |first, _| {
+    let failure = failure_of(Model::lenient().lease_loss(), async |first, _| {
         let guard = first.rw_lock("x").write_owned().await?;
         sleep(SECOND).await;
         let was_connected = first.client().is_connected();
@@ -100,7 +103,7 @@ fn outage_can_end_before_the_lease() {
 
 #[test]
 fn connected_waits_through_an_outage() {
-    let failure = failure_of(Model::new().lease_loss(), async |first, _| {
+    let failure = failure_of(Model::lenient().lease_loss(), async |first, _| {
         let _guard = first.rw_lock("x").write_owned().await?;
         sleep(SECOND).await;
         let was_connected = first.client().is_connected();
@@ -113,7 +116,7 @@ fn connected_waits_through_an_outage() {
 
 #[test]
 fn request_without_a_timeout_waits_through_an_outage() {
-    let failure = failure_of(Model::new().lease_loss(), async |first, _| {
+    let failure = failure_of(Model::lenient().lease_loss(), async |first, _| {
         let start = Instant::now();
         let _guard = first.rw_lock("x").write_owned().await.unwrap();
         assert!(start.elapsed() <= LEASE, "granted late");
@@ -124,7 +127,7 @@ fn request_without_a_timeout_waits_through_an_outage() {
 
 #[test]
 fn upgrade_that_times_out_in_an_outage_is_no_cycle() {
-    Model::new()
+    Model::lenient()
         .lease_loss()
         .forbid_wait_cycles()
         .check(|world| {
@@ -138,7 +141,7 @@ fn upgrade_that_times_out_in_an_outage_is_no_cycle() {
 
 #[test]
 fn token_does_not_survive_a_float() {
-    let failure = failure_of(Model::new(), async |first, _| {
+    let failure = failure_of(Model::lenient(), async |first, _| {
         let token = first.rw_lock("x").write().await?.fence();
         assert!(token as f64 as u64 == token, "rounded");
         Ok(())

@@ -38,7 +38,7 @@ impl Task {
 }
 
 fn check<const N: usize>(tasks: [Task; N]) {
-    Model::new().exhaustive().check(move |world| {
+    Model::lenient().exhaustive().check(move |world| {
         let count = world.shared("count", 0);
         for (name, task) in ["a", "b", "c"].into_iter().zip(tasks) {
             let count = count.clone();

@@ -27,7 +27,7 @@ fn find_and_fix(expected: &str, scenario: fn(Node, Shared<u32>, Version)) -> Rep
     let of =
         |version| move |world: &World| scenario(world.node("web"), world.shared("row", 0), version);
     super::model_mutexes::assert_fails(expected, of(Buggy));
-    Model::new().exhaustive().explore(of(Fixed)).unwrap()
+    Model::lenient().exhaustive().explore(of(Fixed)).unwrap()
 }
 
 async fn work(node: &Node, row: &Shared<u32>) {

@@ -106,7 +106,7 @@ where
 {
     let outcomes = Rc::new(RefCell::new(BTreeSet::new()));
     let all = Rc::clone(&outcomes);
-    Model::new().faults(0).check(move |world| {
+    Model::lenient().faults(0).check(move |world| {
         let memory = Memory::new(None);
         let outcome = Rc::new(RefCell::new(Outcome::default()));
         for task in 0..2 {

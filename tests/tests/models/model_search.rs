@@ -32,7 +32,7 @@ fn increments(tasks: usize, has_bug: bool) -> impl Fn(&World) + Copy {
 
 #[test]
 fn small_model_is_exhaustive_within_its_bounds() {
-    let report = Model::new()
+    let report = Model::lenient()
         .exhaustive()
         .explore(increments(2, false))
         .unwrap();
@@ -46,35 +46,40 @@ fn small_model_is_exhaustive_within_its_bounds() {
 #[test]
 fn exhaustive_search_visits_each_order_once() {
     // Each task has three segments, around its two steps. There are 20 ways to merge them.
-    let report = Model::new().preemptions(9).exhaustive().explore(|world| {
-        let row = world.shared("row", 0);
-        for (name, row) in [("a", row.clone()), ("b", row)] {
-            world.node(name).spawn(async move |_| {
-                row.set(row.get());
-                Ok(())
-            });
-        }
-    });
+    let report = Model::lenient()
+        .preemptions(9)
+        .exhaustive()
+        .explore(|world| {
+            let row = world.shared("row", 0);
+            for (name, row) in [("a", row.clone()), ("b", row)] {
+                world.node(name).spawn(async move |_| {
+                    row.set(row.get());
+                    Ok(())
+                });
+            }
+        });
     assert_eq!(report.unwrap().executions, 20);
 }
 
 #[test]
 fn time_limit_that_ends_the_search_is_reported() {
-    let report = Model::new().time_limit(SHORT).explore(increments(8, false));
+    let report = Model::lenient()
+        .time_limit(SHORT)
+        .explore(increments(8, false));
     let report = report.unwrap().to_string();
     assert!(report.starts_with("the time limit ended") && report.contains("sampled"));
 }
 
 #[test]
 fn search_that_must_be_exhaustive_fails_as_incomplete() {
-    let model = Model::new().exhaustive().time_limit(SHORT);
+    let model = Model::lenient().exhaustive().time_limit(SHORT);
     let failure = model.explore(increments(8, false)).unwrap_err();
     assert!(failure.message.contains("incomplete"), "{failure}");
 }
 
 #[test]
 fn failure_among_eight_tasks_is_replayed() {
-    let model = Model::new().time_limit(Duration::from_secs(60));
+    let model = Model::lenient().time_limit(Duration::from_secs(60));
     let failure = model.verdict(increments(8, true)).unwrap_err();
     let replayed = model.replay(failure.replay.as_deref().unwrap());
     assert_eq!(replayed.explore(increments(8, true)), Err(failure));
@@ -82,7 +87,7 @@ fn failure_among_eight_tasks_is_replayed() {
 
 #[test]
 fn invalid_schedule_is_reported() {
-    let failure = Model::new().replay("4x1").explore(increments(1, false));
+    let failure = Model::lenient().replay("4x1").explore(increments(1, false));
     assert!(failure.unwrap_err().message.contains("not a schedule"));
 }
 
@@ -91,7 +96,7 @@ mod stress {
 
     #[test]
     fn execution_takes_a_hundred_thousand_steps() {
-        Model::new().time_limit(SHORT).check(|world| {
+        Model::lenient().time_limit(SHORT).check(|world| {
             let count = world.shared("count", 0);
             for count in vec![count.clone(); 2] {
                 world.node("web").spawn(async move |_| {

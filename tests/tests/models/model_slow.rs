@@ -89,7 +89,7 @@ fn retry_loop_runs_out_with_one_fault() {
 
 #[test]
 fn short_retry_loop_passes_without_a_warning() {
-    let report = Model::new()
+    let report = Model::lenient()
         .preemptions(1)
         .explore(retries(3, false))
         .unwrap();
@@ -98,7 +98,7 @@ fn short_retry_loop_passes_without_a_warning() {
 
 #[test]
 fn loop_that_outlasts_a_slow_task_is_reported() {
-    let report = Model::new().preemptions(0).explore(|world| {
+    let report = Model::lenient().preemptions(0).explore(|world| {
         let row = world.shared("row", 0);
         world.node("ticker").spawn_background(async |_| {
             loop {
@@ -138,7 +138,7 @@ fn slow_task_can_resume_between_two_timers() {
 
 #[test]
 fn task_is_slow_for_several_timers_under_loom() {
-    let failure = Model::new().explore(|world| {
+    let failure = Model::lenient().explore(|world| {
         AtomicBool::new(false).store(true, Ordering::Relaxed);
         read_in_window(world);
     });
@@ -147,7 +147,7 @@ fn task_is_slow_for_several_timers_under_loom() {
 
 #[test]
 fn slow_holder_of_a_tokio_mutex_is_no_cycle() {
-    Model::new()
+    Model::lenient()
         .forbid_wait_cycles()
         .preemptions(1)
         .check(|world| {

@@ -46,7 +46,7 @@ fn spawned_task_outlives_its_canceled_parent() {
 
 #[test]
 fn join_set_aborts_its_tasks_when_the_parent_is_canceled() {
-    let failure = Model::new().cancellation().verdict(|world| {
+    let failure = Model::lenient().cancellation().verdict(|world| {
         one_transfer(world, async |client, store| {
             drop(
                 JoinSet::from_iter([transfer(client, store)])
@@ -60,7 +60,7 @@ fn join_set_aborts_its_tasks_when_the_parent_is_canceled() {
 
 #[test]
 fn spawned_task_crashes_with_its_node() {
-    let failure = Model::new().crashes().verdict(|world| {
+    let failure = Model::lenient().crashes().verdict(|world| {
         one_transfer(world, async |client, store| {
             drop(tokio::spawn(transfer(client, store)))
         });
@@ -70,7 +70,7 @@ fn spawned_task_crashes_with_its_node() {
 
 #[test]
 fn race_between_spawned_tasks_is_found() {
-    let failure = Model::new().verdict(|world| {
+    let failure = Model::lenient().verdict(|world| {
         let count = world.shared("count", 0);
         for (name, count) in [("a", count.clone()), ("b", count)] {
             world.node(name).spawn(async move |_| {
@@ -117,7 +117,7 @@ fn deadlock_between_spawned_tasks_is_found() {
 
 #[test]
 fn cycle_through_a_mutex_of_spawned_tasks_is_found() {
-    let failure = Model::new().forbid_wait_cycles().verdict(|world| {
+    let failure = Model::lenient().forbid_wait_cycles().verdict(|world| {
         world.node("web").spawn(async |node| {
             let (mutex, lock) = (Arc::new(tokio::sync::Mutex::new(())), node.rw_lock("x"));
             let (other_mutex, other_lock) = (mutex.clone(), lock.clone());
@@ -137,7 +137,7 @@ fn cycle_through_a_mutex_of_spawned_tasks_is_found() {
 
 #[test]
 fn spawned_task_that_waits_for_its_own_lock_qualifies_the_pass() {
-    let report = Model::new().verdict(|world| {
+    let report = Model::lenient().verdict(|world| {
         world.node("web").spawn(async |node| {
             let lock = node.rw_lock("x");
             tokio::spawn(async move { drop((lock.write().await, lock.write().await)) });
@@ -149,7 +149,7 @@ fn spawned_task_that_waits_for_its_own_lock_qualifies_the_pass() {
 
 #[test]
 fn spawned_heartbeat_need_not_end() {
-    Model::new().exhaustive().check(|world| {
+    Model::lenient().exhaustive().check(|world| {
         world.node("web").spawn(async |node| {
             tokio::spawn(async {
                 loop {
@@ -163,7 +163,7 @@ fn spawned_heartbeat_need_not_end() {
 
 #[test]
 fn pass_with_a_blocking_closure_carries_a_warning() {
-    let report = Model::new().verdict(|world| {
+    let report = Model::lenient().verdict(|world| {
         let answer = world.shared("answer", 0);
         world.node("web").spawn(async move |_| {
             answer.set(tokio::task::spawn_blocking(|| 6 * 7).await?);
@@ -187,7 +187,7 @@ async fn spawn_within_an_async_test_names_the_remedy() {
 fn each_task_sees_its_own_task_local_value() {
     tokio::task_local!(static TENANT: u8);
 
-    Model::new().preemptions(3).exhaustive().check(|world| {
+    Model::lenient().preemptions(3).exhaustive().check(|world| {
         let row = world.shared("row", 0);
         for (tenant, name) in (0..).zip(["a", "a", "b"]) {
             let row = row.clone();
@@ -240,20 +240,20 @@ fn log_in_background(earlier: &'static [&str]) -> impl Fn(&World) {
 
 #[test]
 fn worker_of_a_constructor_crashes_with_its_node() {
-    let failure = Model::new().crashes().verdict(log_in_background(&[]));
+    let failure = Model::lenient().crashes().verdict(log_in_background(&[]));
     assert!(failure.unwrap_err().message.contains("not logged"));
 }
 
 #[test]
 fn worker_of_an_unknown_node_qualifies_the_pass() {
-    let model = Model::new().crashes().without_early_timers();
+    let model = Model::lenient().crashes().without_early_timers();
     let report = model.verdict(log_in_background(&["other"])).unwrap();
     assert!(report.to_string().contains("may have survived a crash"));
 }
 
 #[test]
 fn sleeping_task_belongs_to_the_node_that_spawned_it() {
-    let failure = Model::new().verdict(|world| {
+    let failure = Model::lenient().verdict(|world| {
         let row = world.shared("row", "");
         for (name, row) in [("a", row.clone()), ("b", row)] {
             world.node(name).spawn(async move |_| {

@@ -24,7 +24,7 @@ fn report_names_statics_if_executions_differ() {
     static POOL: Mutex<Option<usize>> = Mutex::new(None);
     let scenario = pair::<()>(async |_, _, index| open_once(&POOL, index));
     let remedy = "reset each static at the start of the scenario";
-    assert_warns(Model::new().explore(scenario), remedy);
+    assert_warns(Model::lenient().explore(scenario), remedy);
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn poison_of_a_failed_execution_hides_no_race_and_fails_no_later_model() {
         })(world);
     });
 
-    Model::new().check(|world| {
+    Model::lenient().check(|world| {
         *COUNT.lock().unwrap() = 0;
         pair::<()>(async |_, _, _| *COUNT.lock().unwrap() += 1)(world);
     });
@@ -78,7 +78,12 @@ fn assert_both_pass(scenario: fn(&World, usize, Meeting)) {
             once: Arc::new(Once::new()),
         };
         let scenario = move |world: &World| scenario(world, index, meeting.clone());
-        thread::spawn(move || Model::new().preemptions(1).exhaustive().explore(scenario))
+        thread::spawn(move || {
+            Model::lenient()
+                .preemptions(1)
+                .exhaustive()
+                .explore(scenario)
+        })
     });
 
     for model in models {
@@ -136,7 +141,7 @@ fn writer_outside_the_model_does_not_block_it() {
         });
         until_queued.join().unwrap();
     };
-    Model::new().check(pair::<Cell<u8>>(async move |_, readers, _| {
+    Model::lenient().check(pair::<Cell<u8>>(async move |_, readers, _| {
         if readers.get() > 0 {
             WRITER.call_once(queue_writer);
         }

@@ -55,7 +55,7 @@ fn timeout_hides_an_applied_write() {
 #[test]
 fn timeout_does_not_expire_without_early_timers() {
     let task = async |count: &Shared<u32>| drop(timeout(SECOND, add_twice(count)).await);
-    let model = Model::new().without_early_timers().exhaustive();
+    let model = Model::lenient().without_early_timers().exhaustive();
     model.check(counting(1, task));
 }
 
@@ -106,7 +106,7 @@ fn either_branch_of_a_join_can_finish_first() {
 fn failed_update_is_applied_lost_or_late() {
     let seen = Rc::new(RefCell::new(BTreeSet::new()));
     let all = Rc::clone(&seen);
-    Model::new().failed_requests().check(move |world| {
+    Model::lenient().failed_requests().check(move |world| {
         let (row, seen) = (world.shared("row", false), Rc::clone(&seen));
         let at_error = Rc::new(Cell::new(None));
         let (store, observed) = (row.clone(), Rc::clone(&at_error));
@@ -129,9 +129,9 @@ fn retry_after_a_failed_update_is_found_only_with_failed_requests() {
     let task = async |count: &Shared<u32>| {
         while count.try_send_update(|count| *count += 1).await.is_err() {}
     };
-    Model::new().check(counting(2, task));
+    Model::lenient().check(counting(2, task));
     assert!(
-        Model::new()
+        Model::lenient()
             .failed_requests()
             .verdict(counting(2, task))
             .is_err()

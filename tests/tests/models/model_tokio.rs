@@ -15,18 +15,21 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn select_on_a_lost_guard_passes() {
-    Model::new().lease_loss().time_limit(SECOND).check(|world| {
-        for name in ["web-1", "web-2"] {
-            world.node(name).spawn(async |node| {
-                let job = node.rw_lock("job").write_owned().await?;
-                tokio::select! {
-                    row = node.rw_lock("row").write_owned() => drop(row?),
-                    why = job.lost() => return Err(why.into()),
-                }
-                Ok(())
-            });
-        }
-    });
+    Model::lenient()
+        .lease_loss()
+        .time_limit(SECOND)
+        .check(|world| {
+            for name in ["web-1", "web-2"] {
+                world.node(name).spawn(async |node| {
+                    let job = node.rw_lock("job").write_owned().await?;
+                    tokio::select! {
+                        row = node.rw_lock("row").write_owned() => drop(row?),
+                        why = job.lost() => return Err(why.into()),
+                    }
+                    Ok(())
+                });
+            }
+        });
 }
 
 fn lock_in_hash_order(world: &World) {
@@ -40,7 +43,7 @@ fn lock_in_hash_order(world: &World) {
 
 #[test]
 fn order_of_a_hash_set_makes_the_search_sampled() {
-    let report = Model::new()
+    let report = Model::lenient()
         .time_limit(SECOND / 4)
         .verdict(lock_in_hash_order);
     let report = report.unwrap().to_string();
@@ -52,7 +55,7 @@ fn order_of_a_hash_set_makes_the_search_sampled() {
 
 #[test]
 fn random_code_fails_a_search_that_must_be_exhaustive() {
-    let failure = Model::new().exhaustive().verdict(lock_in_hash_order);
+    let failure = Model::lenient().exhaustive().verdict(lock_in_hash_order);
     assert!(failure.unwrap_err().message.contains("biased;"));
 }
 
@@ -91,19 +94,19 @@ fn use_channels_and_timers(world: &World) {
 
 #[test]
 fn channels_and_timers_work() {
-    Model::new().exhaustive().check(use_channels_and_timers);
+    Model::lenient().exhaustive().check(use_channels_and_timers);
 }
 
 #[tokio::test]
 async fn model_runs_within_an_async_test() {
-    Model::new()
+    Model::lenient()
         .time_limit(SECOND)
         .check(use_channels_and_timers);
 }
 
 #[test]
 fn timers_of_tokio_and_of_requests_share_one_order() {
-    Model::new().exhaustive().check(|world| {
+    Model::lenient().exhaustive().check(|world| {
         world.node("web").spawn(async |node| {
             let lock = node.rw_lock("x");
             let _holder = lock.write().await?;
@@ -124,7 +127,7 @@ fn timers_of_tokio_and_of_requests_share_one_order() {
 
 #[test]
 fn task_that_spins_lets_a_sleeping_task_continue() {
-    Model::new().time_limit(SECOND / 2).check(|world| {
+    Model::lenient().time_limit(SECOND / 2).check(|world| {
         let flag = world.shared("flag", false);
         let seen = flag.clone();
         world.node("a").spawn(async move |_| {
@@ -141,7 +144,7 @@ fn task_that_spins_lets_a_sleeping_task_continue() {
 
 #[test]
 fn guard_can_be_checked_and_dropped_under_a_mutex_of_the_node() {
-    Model::new().exhaustive().check(|world| {
+    Model::lenient().exhaustive().check(|world| {
         let slot = Arc::new(Mutex::new(Vec::new()));
         for slot in [Arc::clone(&slot), slot] {
             world.node("web").spawn(async move |node| {
@@ -157,7 +160,7 @@ fn guard_can_be_checked_and_dropped_under_a_mutex_of_the_node() {
 
 #[test]
 fn background_task_and_spawned_task_run() {
-    Model::new().time_limit(SECOND).check(|world| {
+    Model::lenient().time_limit(SECOND).check(|world| {
         let (ticks, node) = (world.shared("ticks", 0), world.node("web"));
         let (counted, awaited) = (ticks.clone(), ticks.clone());
         node.spawn_background(async move |_| {

@@ -29,7 +29,7 @@ fn wait_twice(world: &World) {
 
 #[test]
 fn stuck_task_shows_its_spawn_line_and_its_last_step() {
-    let trace = Model::new().explore(wait_twice).unwrap_err().trace;
+    let trace = Model::lenient().explore(wait_twice).unwrap_err().trace;
     let expected = format!(
         "web is stuck, and was spawned at {0}:{SPAWN_LINE}\n    last step: writes row = 1  {0}:{1}\n",
         file!(),
@@ -40,7 +40,7 @@ fn stuck_task_shows_its_spawn_line_and_its_last_step() {
 
 #[test]
 fn trace_shows_which_task_woke_which() {
-    let trace = Model::new().explore(wait_twice).unwrap_err().trace;
+    let trace = Model::lenient().explore(wait_twice).unwrap_err().trace;
     let expected = "  web    waits for a wakeup\n  web#2  wakes web\n";
     assert!(trace.contains(expected), "{trace}");
 }
@@ -62,7 +62,7 @@ fn lock_loom_mutexes_in_opposite_orders(world: &World) {
 #[test]
 fn deadlock_of_loom_mutexes_prints_its_trace() {
     if std::env::var_os(CHILD).is_some() {
-        return Model::new().check(lock_loom_mutexes_in_opposite_orders);
+        return Model::lenient().check(lock_loom_mutexes_in_opposite_orders);
     }
 
     let mut child = Command::new(std::env::current_exe().unwrap());

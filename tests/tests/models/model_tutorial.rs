@@ -83,7 +83,7 @@ async fn transfer(node: Node, from: &str, to: &str) -> Outcome {
 fn opposite_transfers(
     transfer: impl AsyncFn(Node, &str, &str) -> Outcome + Copy + 'static,
 ) -> Result<u64, Failure> {
-    Model::new().try_check(move |world| {
+    Model::strict().try_check(move |world| {
         for (name, from, to) in [("web-1", "ann", "ben"), ("web-2", "ben", "ann")] {
             let node = world.node(name);
             node.spawn(async move |node| transfer(node, from, to).await);
@@ -129,8 +129,8 @@ fn tickers_hide_no_lost_update() {
                 ticker.add_to(world);
             })
         };
-        assert!(increments(Model::new(), false).is_err());
-        assert!(increments(Model::new().lease_loss(), true).is_err());
+        assert!(increments(Model::lenient(), false).is_err());
+        assert!(increments(Model::lenient().lease_loss(), true).is_err());
     }
 }
 
@@ -150,22 +150,22 @@ fn assert_shown(outcome: Result<u64, Failure>) {
 
 #[test]
 fn lost_update_is_found() {
-    assert_shown(two_increments(Model::new(), increment));
+    assert_shown(two_increments(Model::lenient(), increment));
 }
 
 #[test]
 fn write_lock_prevents_the_lost_update() -> Result<(), Failure> {
-    two_increments(Model::new(), increment_locked).map(drop)
+    two_increments(Model::lenient(), increment_locked).map(drop)
 }
 
 #[test]
 fn write_after_lease_loss_is_found() {
-    assert_shown(two_increments(Model::new().lease_loss(), increment_locked));
+    assert_shown(two_increments(Model::strict(), increment_locked));
 }
 
 #[test]
 fn fencing_rejects_the_late_write() -> Result<(), Failure> {
-    two_increments(Model::new().lease_loss(), increment_fenced).map(drop)
+    two_increments(Model::strict(), increment_fenced).map(drop)
 }
 
 #[test]

@@ -58,7 +58,7 @@ fn unfenced_write_is_found_and_replayed_with_the_default_budget() {
 fn undo_after_timeout(
     save: impl AsyncFn(&Shared<bool>, bool) + Copy + 'static,
 ) -> Result<Report, Failure> {
-    Model::new().verdict(move |world| {
+    Model::lenient().verdict(move |world| {
         let (flag, is_saved) = (world.shared("flag", false), world.shared("is_saved", true));
         let (store, answer) = (flag.clone(), is_saved.clone());
         world.node("web").spawn(async move |_| {
@@ -90,7 +90,7 @@ fn dropped_request_that_borrows_qualifies_the_pass() {
 
 #[test]
 fn write_of_a_canceled_or_crashed_task_can_arrive_late() {
-    for model in [Model::new().cancellation(), Model::new().crashes()] {
+    for model in [Model::lenient().cancellation(), Model::lenient().crashes()] {
         let failure = model.verdict(|world| {
             let highest = world.shared("highest", 0);
             for (name, highest) in [("a", highest.clone()), ("b", highest)] {
@@ -126,7 +126,7 @@ fn lock_in_opposite_orders(world: &World, is_background: bool) {
 
 #[test]
 fn deadlock_of_background_tasks_fails() {
-    let failure = Model::new().verdict(|world| {
+    let failure = Model::lenient().verdict(|world| {
         lock_in_opposite_orders(world, true);
         world.node("web").spawn(async |_| Ok(()));
     });
@@ -140,7 +140,7 @@ fn deadlock_of_background_tasks_fails() {
 
 #[test]
 fn heartbeat_does_not_hide_a_deadlock() {
-    let failure = Model::new().verdict(|world| {
+    let failure = Model::lenient().verdict(|world| {
         lock_in_opposite_orders(world, false);
         let beats = world.shared("beats", 0);
         world.node("a").spawn_background(async move |_| {
@@ -160,7 +160,7 @@ fn heartbeat_does_not_hide_a_deadlock() {
 
 #[test]
 fn timeout_that_ends_a_cycle_through_a_mutex_fails() {
-    let failure = Model::new().forbid_wait_cycles().verdict(|world| {
+    let failure = Model::lenient().forbid_wait_cycles().verdict(|world| {
         let (node, mutex) = (world.node("web"), Arc::new(tokio::sync::Mutex::new(())));
         let other = Arc::clone(&mutex);
         node.spawn(async move |node| {
@@ -235,7 +235,7 @@ fn only_a_crash_skips_a_destructor() {
     };
     Model::strict().check(scenario);
     assert!(
-        Model::new()
+        Model::lenient()
             .crashes()
             .verdict(scenario)
             .unwrap_err()
@@ -246,7 +246,7 @@ fn only_a_crash_skips_a_destructor() {
 
 #[test]
 fn pass_without_shared_data_carries_a_warning() {
-    let report = Model::new().verdict(|world| world.node("web").spawn(async |_| Ok(())));
+    let report = Model::lenient().verdict(|world| world.node("web").spawn(async |_| Ok(())));
     let report = report.unwrap();
     assert!(!report.is_exhaustive() && report.to_string().contains("no task used `Shared`"));
     assert!(!report.to_string().contains("exhaustive"), "{report}");
@@ -275,7 +275,7 @@ fn background_task_that_waits_for_its_own_lock_fails() {
 
 #[test]
 fn background_task_that_passed_its_guard_on_is_no_deadlock() {
-    Model::new().forbid_wait_cycles().check(|world| {
+    Model::lenient().forbid_wait_cycles().check(|world| {
         world.node("web").spawn(async |_| Ok(()));
         world.node("worker").spawn_background(async |node| {
             let lock = node.rw_lock("x");
@@ -291,7 +291,7 @@ fn background_task_that_passed_its_guard_on_is_no_deadlock() {
 
 #[test]
 fn pass_with_a_retry_loop_warns_about_the_clocks_of_std() {
-    let report = Model::new().preemptions(0).verdict(|world| {
+    let report = Model::lenient().preemptions(0).verdict(|world| {
         for name in ["a", "b"] {
             world.node(name).spawn(async |node| {
                 loop {
@@ -315,7 +315,7 @@ fn pass_with_a_retry_loop_warns_about_the_clocks_of_std() {
 #[test]
 fn rare_hidden_choice_is_not_called_exhaustive() {
     let executions = std::cell::Cell::new(0);
-    let report = Model::new().verdict(move |world| {
+    let report = Model::lenient().verdict(move |world| {
         executions.update(|count| count + 1);
         let (row, is_rare) = (world.shared("row", 0), executions.get() % 199 == 0);
         world.node("web").spawn(async move |_| {

@@ -73,7 +73,7 @@ fn ignoring_a_lock_error_loses_a_transfer() {
         let _guard = RwLock::new(&bank.locks, "accounts").write_owned().await;
         settle(bank, t, UNFENCED, UNFENCED).await
     });
-    fails(Model::new().failed_requests(), WRONG_BALANCE, scenario);
+    fails(Model::lenient().failed_requests(), WRONG_BALANCE, scenario);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn ignoring_a_rejected_commit_loses_a_transfer() {
 #[test]
 fn cancellation_between_two_commits_destroys_money() {
     fails(
-        Model::new().cancellation(),
+        Model::lenient().cancellation(),
         WRONG_BALANCE,
         opposite_transfers(transfer_in_two_commits),
     );
@@ -137,7 +137,7 @@ fn a_stop_signal_interrupts_a_payment_in_several_commits() {
             result = lead(bank) => result,
         }
     });
-    fails(Model::new(), WRONG_BALANCE, scenario);
+    fails(Model::lenient(), WRONG_BALANCE, scenario);
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn a_deposed_leader_without_a_term_pays_interest_twice() {
 #[test]
 fn a_busy_leader_misses_notify_waiters() {
     fails(
-        Model::new(),
+        Model::lenient(),
         "east is still running",
         leader_stopped_by(Notify::notify_waiters),
     );
@@ -203,7 +203,7 @@ fn a_cache_that_stores_the_token_before_the_balance_is_stale() {
         bank.cache().insert(account, Cached { balance, token });
         Ok(balance)
     });
-    fails(Model::new(), STALE_BALANCE, scenario);
+    fails(Model::lenient(), STALE_BALANCE, scenario);
 }
 
 #[test]
@@ -271,7 +271,7 @@ fn one_of_eight_transfers_releases_its_locks_early() {
         }
         bank.store.commit(&[debit, credit]).await
     });
-    fails(Model::new(), WRONG_BALANCE, scenario);
+    fails(Model::lenient(), WRONG_BALANCE, scenario);
 }
 
 #[test]
@@ -301,7 +301,7 @@ fn a_retry_loop_falls_through_after_three_faults() {
         settle(bank, t, UNFENCED, UNFENCED).await
     });
     fails(
-        Model::new().failed_requests().faults(3),
+        Model::lenient().failed_requests().faults(3),
         WRONG_BALANCE,
         scenario,
     );

@@ -272,7 +272,7 @@ fn one_outer_lock_allows_any_inner_order() {
     });
     // A task that loses the outer lock can form a cycle, so this model has no lease loss.
     passes(
-        Model::new()
+        Model::lenient()
             .failed_requests()
             .cancellation()
             .forbid_wait_cycles(),
