@@ -49,7 +49,7 @@ use rm_node::internal::client_in_model;
 use self::cycles::TimedOutRequest;
 use self::disruptions::Disruptions;
 use self::local::{Handover, LocalSteps, StretchStart};
-pub(super) use self::mutexes::LockCall;
+pub(super) use self::mutexes::{LockCall, LockRole};
 use self::mutexes::Mutexes;
 use self::origins::Origins;
 use self::round_trip::Traffic;

@@ -37,7 +37,7 @@ use std::sync;
 pub use std::sync::{Arc, LockResult, PoisonError, TryLockError, TryLockResult, Weak};
 use std::time::Instant;
 
-use super::execution::{Execution, LockCall};
+use super::execution::{Execution, LockCall, LockRole};
 use super::isolation::LastUser;
 
 /// Defines a wrapper of a type of `std`, with the methods that are not steps.
@@ -116,45 +116,30 @@ macro_rules! guard {
             inner: Option<sync::$Guard<'a, T>>,
             /// `None` outside a model.
             call: Option<LockCall>,
+            role: LockRole,
         }
 
         impl<T: ?Sized> $Lock<T> {
             /// Waits for the lock. Returns the guard, within an error if the lock is poisoned.
             #[track_caller]
             pub fn $lock(&self) -> LockResult<$Guard<'_, T>> {
-                let guard = $Guard::begin(self);
-                let Some((execution, call)) = Execution::current().zip(guard.call) else {
-                    return guard.complete(self.inner.$lock());
-                };
-
-                // Blocking could deadlock with another thread that waits for a paused task.
-                let start = Instant::now();
-                loop {
-                    guard.report(Execution::wait_for_lock);
-                    match self.inner.$try_lock() {
-                        Ok(inner) => return guard.complete(Ok(inner)),
-                        Err(TryLockError::Poisoned(error)) => return guard.complete(Err(error)),
-                        Err(TryLockError::WouldBlock) => execution.wait_for_thread(call, start),
-                    }
-                }
+                $Guard::begin(self, LockRole::Step).wait()
             }
 
             /// Takes the lock without waiting. Fails if the lock is busy or poisoned.
             #[track_caller]
             pub fn $try_lock(&self) -> TryLockResult<$Guard<'_, T>> {
-                let guard = $Guard::begin(self);
-                match self.inner.$try_lock() {
-                    Ok(inner) => Ok(guard.complete(Ok(inner))?),
-                    Err(TryLockError::Poisoned(error)) => Ok(guard.complete(Err(error))?),
-                    Err(TryLockError::WouldBlock) => Err(TryLockError::WouldBlock),
-                }
+                let mut guard = $Guard::begin(self, LockRole::Step);
+                guard.try_take();
+                guard.end_try()
             }
         }
 
         impl<'a, T: ?Sized> $Guard<'a, T> {
+            /// Starts a call, which does not hold or await the lock yet.
             #[track_caller]
-            fn begin(lock: &'a $Lock<T>) -> Self {
-                let call = LockCall::begin(&lock.last_user, $is_shared);
+            fn begin(lock: &'a $Lock<T>, role: LockRole) -> Self {
+                let call = LockCall::begin(&lock.last_user, $is_shared, role);
 
                 // Resetting a static does not clear the poison of an earlier execution.
                 if lock.inner.is_poisoned()
@@ -163,16 +148,48 @@ macro_rules! guard {
                 {
                     lock.inner.clear_poison();
                 }
-                Self { lock: &lock.inner, inner: None, call }
+                Self { lock: &lock.inner, inner: None, call, role }
             }
 
-            fn complete(mut self, locked: LockResult<sync::$Guard<'a, T>>) -> LockResult<Self> {
-                self.inner = Some(locked.unwrap_or_else(PoisonError::into_inner));
-                self.report(Execution::on_lock);
+            fn wait(mut self) -> LockResult<Self> {
+                let Some((execution, call)) = Execution::current().zip(self.call) else {
+                    self.inner = Some(unpoisoned(self.lock.$lock()));
+                    return self.complete();
+                };
+
+                // Blocking could deadlock with another thread that waits for a paused task.
+                let start = Instant::now();
+                loop {
+                    self.report(Execution::wait_for_lock);
+                    self.inner = unless_busy(self.lock.$try_lock());
+                    if self.inner.is_some() {
+                        return self.complete();
+                    }
+                    execution.wait_for_thread(call, start);
+                }
+            }
+
+            /// Takes the lock unless the call would have to wait. No other task runs meanwhile.
+            fn try_take(&mut self) {
+                let in_model = Execution::current().zip(self.call);
+                if in_model.is_none_or(|(execution, call)| !execution.is_blocked(call)) {
+                    self.inner = unless_busy(self.lock.$try_lock());
+                }
+            }
+
+            fn end_try(self) -> TryLockResult<Self> {
+                match self.inner {
+                    Some(_) => Ok(self.complete()?),
+                    None => Err(TryLockError::WouldBlock),
+                }
+            }
+
+            fn complete(self) -> LockResult<Self> {
+                self.report(|execution, call| execution.on_lock(call, self.role));
                 if self.lock.is_poisoned() { Err(PoisonError::new(self)) } else { Ok(self) }
             }
 
-            fn report(&self, event: fn(&Execution, LockCall)) {
+            fn report(&self, event: impl FnOnce(&Execution, LockCall)) {
                 if let Some((execution, call)) = Execution::current().zip(self.call) {
                     // Such poison would only cause further panics, which can abort the test.
                     if execution.is_poison_spurious() {
@@ -187,7 +204,7 @@ macro_rules! guard {
             fn drop(&mut self) {
                 // The lock must be free when other tasks run.
                 self.inner = None;
-                self.report(Execution::on_unlock);
+                self.report(|execution, call| execution.on_unlock(call, self.role));
             }
         }
 
@@ -242,4 +259,16 @@ fn step<R: fmt::Debug>(last_user: &LastUser, method: &str, operation: impl FnOnc
     // The next statement may be invisible to the model, like `Notify::notified`.
     execution.memory_step();
     output
+}
+
+fn unpoisoned<G>(result: LockResult<G>) -> G {
+    result.unwrap_or_else(PoisonError::into_inner)
+}
+
+fn unless_busy<G>(result: TryLockResult<G>) -> Option<G> {
+    match result {
+        Ok(guard) => Some(guard),
+        Err(TryLockError::Poisoned(error)) => Some(error.into_inner()),
+        Err(TryLockError::WouldBlock) => None,
+    }
 }

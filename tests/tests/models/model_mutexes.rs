@@ -217,6 +217,15 @@ fn second_read_behind_a_writer_is_a_deadlock() {
 }
 
 #[test]
+fn try_read_fails_behind_a_waiting_writer() {
+    let scenario = pair::<RwLock<()>>(async |_, lock, index| match index {
+        0 => drop((lock.read(), lock.try_read().unwrap())),
+        _ => drop(lock.write()),
+    });
+    assert_fails("WouldBlock", scenario);
+}
+
+#[test]
 fn guard_across_an_await_is_a_deadlock() {
     let scenario = pair::<Mutex<()>>(async |_, mutex, _| {
         let _guard = mutex.lock();

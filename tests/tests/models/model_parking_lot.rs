@@ -3,6 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use rm_loom::app::Model;
+use rm_loom::app::steps::atomic::{AtomicBool, Ordering::SeqCst};
 use rm_loom::app::steps::parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 
 use super::model_local::pair;
@@ -49,6 +50,59 @@ fn upgradable_reader_admits_readers_but_no_writer() {
     let lock = RwLock::new(0);
     let _upgradable = lock.upgradable_read();
     assert!(lock.try_read().is_some() && lock.try_write().is_none());
+}
+
+#[test]
+fn try_read_fails_behind_a_waiting_writer() {
+    let scenario = pair::<RwLock<()>>(async |_, lock, index| match index {
+        0 => drop((lock.read(), lock.try_read().expect("refused"))),
+        _ => drop(lock.write()),
+    });
+    assert_fails("refused", scenario);
+}
+
+#[test]
+fn upgradable_reader_reads_again_while_a_writer_waits() {
+    let scenario = pair::<RwLock<()>>(async |_, lock, index| match index {
+        0 => drop((lock.upgradable_read(), lock.read())),
+        _ => drop(lock.write()),
+    });
+    Model::lenient().exhaustive().check(scenario);
+}
+
+#[test]
+fn lock_stays_locked_during_an_upgrade() {
+    let scenario = pair::<(RwLock<()>, AtomicBool)>(async |_, state, index| {
+        let (lock, is_held) = &*state;
+        if index == 1 {
+            let seen = [is_held.load(SeqCst), lock.is_locked(), is_held.load(SeqCst)];
+            return assert_ne!(seen, [true, false, true]);
+        }
+
+        let reader = lock.upgradable_read();
+        is_held.store(true, SeqCst);
+        let _writer = RwLockUpgradableReadGuard::upgrade(reader);
+        is_held.store(false, SeqCst);
+    });
+    Model::lenient().exhaustive().check(scenario);
+}
+
+#[test]
+fn failed_try_does_not_hold_the_lock() {
+    let scenario = pair::<(RwLock<()>, AtomicBool)>(async |_, state, index| {
+        let (lock, has_written) = &*state;
+        if index == 1 {
+            let writer = lock.try_write();
+            return has_written.store(writer.is_some(), SeqCst);
+        }
+
+        drop(lock.read());
+        if lock.is_locked() {
+            let _reader = lock.read();
+            assert!(has_written.load(SeqCst), "the lock had no holder");
+        }
+    });
+    Model::lenient().exhaustive().check(scenario);
 }
 
 #[test]

@@ -60,13 +60,29 @@ pub(in crate::app) struct LockCall {
     site: CallSite,
 }
 
+/// The way in which a call appears to the search.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::app) enum LockRole {
+    /// Other tasks can run before the call, after the acquisition and after the release.
+    Step,
+    /// The call belongs to the step of another call. Other tasks run only if it has to wait.
+    Auxiliary,
+}
+
 impl LockCall {
     /// Takes the step before the lock of `last_user` is locked. Returns `None` outside a model.
     #[track_caller]
-    pub(in crate::app) fn begin(last_user: &LastUser, is_shared: bool) -> Option<Self> {
+    pub(in crate::app) fn begin(
+        last_user: &LastUser,
+        is_shared: bool,
+        role: LockRole,
+    ) -> Option<Self> {
         let execution = Execution::current()?;
         let site = core::panic::Location::caller();
-        execution.begin_operation(last_user, site);
+        if role == LockRole::Step {
+            execution.begin_operation(last_user, site);
+        }
+
         Some(Self {
             task: execution.calling_task(),
             address: core::ptr::from_ref(last_user).addr(),
@@ -121,10 +137,14 @@ impl Execution {
         blockers
     }
 
+    pub(in crate::app) fn is_blocked(&self, call: LockCall) -> bool {
+        !self.blockers_of(call).is_empty()
+    }
+
     /// Returns when `call` has no blockers. Ends the task after a deadlock.
     pub(in crate::app) fn wait_for_lock(&self, call: LockCall) {
         self.mutexes.awaited.borrow_mut().push(call);
-        if !self.blockers_of(call).is_empty() {
+        if self.is_blocked(call) {
             self.record_lock("waits for", call);
         }
 
@@ -224,7 +244,7 @@ impl Execution {
         for &call in self.mutexes.awaited.borrow().iter() {
             if let Some(task) = call.task
                 && self.with_task(task, |task| task.status == TaskStatus::Contending)
-                && (self.blockers_of(call).is_empty() || !self.can_end(call))
+                && (!self.is_blocked(call) || !self.can_end(call))
             {
                 self.with_task(task, |task| task.status = TaskStatus::Ready(Pause::Open));
             }
@@ -255,8 +275,11 @@ impl Execution {
         held.iter().find_map(|&call| self.resumable_task(call))
     }
 
-    pub(in crate::app) fn on_lock(&self, call: LockCall) {
+    pub(in crate::app) fn on_lock(&self, call: LockCall, role: LockRole) {
         self.mutexes.held.borrow_mut().push(call);
+        if role == LockRole::Auxiliary {
+            return;
+        }
         self.record_lock("acquires", call);
 
         // Without this step, `try_lock` would never find a short critical section busy.
@@ -264,9 +287,11 @@ impl Execution {
     }
 
     /// Ends a call, which has either dropped its guard or obtained none.
-    pub(in crate::app) fn on_unlock(&self, call: LockCall) {
+    pub(in crate::app) fn on_unlock(&self, call: LockCall, role: LockRole) {
         let hold = remove(&self.mutexes.held, call);
-        self.record_lock(hold.map_or("fails to acquire", |_| "releases"), call);
+        if role == LockRole::Step {
+            self.record_lock(hold.map_or("fails to acquire", |_| "releases"), call);
+        }
         if panicking() {
             self.mutexes.unwound.borrow_mut().insert(call.address);
         }
@@ -274,7 +299,8 @@ impl Execution {
         // A helper must regain control, even where the task would take no step.
         match self.mutexes.helper.get().and(call.task) {
             Some(task) if !self.is_unwinding() => self.switch(task),
-            Some(_) | None => self.memory_step(),
+            Some(_) | None if role == LockRole::Step => self.memory_step(),
+            Some(_) | None => {}
         }
     }
 

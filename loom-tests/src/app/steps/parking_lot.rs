@@ -14,10 +14,10 @@
 
 use core::fmt;
 use core::ops::Deref;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{LockResult, PoisonError, TryLockError, TryLockResult};
 pub use super::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
+use super::{unless_busy, unpoisoned};
+use crate::app::execution::LockRole;
 
 /// The `Mutex` of `parking_lot`, with operations that are steps.
 #[derive(Default)]
@@ -46,16 +46,20 @@ impl<T: ?Sized> Mutex<T> {
     pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
         unless_busy(self.inner.try_lock())
     }
+
+    fn is_busy(&self) -> bool {
+        unless_busy(self.inner.inner.try_lock()).is_none()
+    }
 }
 
 /// The `RwLock` of `parking_lot`, with operations that are steps.
+///
+/// A writer blocks new readers while it waits for other readers, but not while it waits for an
+/// upgradable reader.
 #[derive(Default)]
 pub struct RwLock<T: ?Sized> {
-    /// The mutex that the upgradable reader holds.
-    upgrader: Mutex<()>,
-    /// Whether that reader is exchanging its read guard for a write guard.
-    // Relaxed ordering suffices, because `inner` and `upgrader` order the accesses.
-    is_upgrading: AtomicBool,
+    /// The mutex that the upgradable reader holds, or the one writer that waits for `inner`.
+    turn: super::Mutex<()>,
     inner: super::RwLock<T>,
 }
 
@@ -63,8 +67,7 @@ impl<T> RwLock<T> {
     /// Wraps a value.
     pub const fn new(value: T) -> Self {
         Self {
-            upgrader: Mutex::new(()),
-            is_upgrading: AtomicBool::new(false),
+            turn: super::Mutex::new(()),
             inner: super::RwLock::new(value),
         }
     }
@@ -77,7 +80,7 @@ impl<T: ?Sized> RwLock<T> {
         unpoisoned(self.inner.read())
     }
 
-    /// Takes shared access, unless a writer holds the lock.
+    /// Takes shared access, unless a writer holds the lock or waits for its readers.
     #[track_caller]
     pub fn try_read(&self) -> Option<RwLockReadGuard<'_, T>> {
         unless_busy(self.inner.try_read())
@@ -86,53 +89,67 @@ impl<T: ?Sized> RwLock<T> {
     /// Waits for exclusive access.
     #[track_caller]
     pub fn write(&self) -> RwLockWriteGuard<'_, T> {
-        loop {
-            let guard = unpoisoned(self.inner.write());
-            if !self.is_upgrading.load(Ordering::Relaxed) {
-                return guard;
-            }
-
-            // An upgrade is atomic, so a writer that gets between its two guards must wait for it.
-            drop(guard);
-            drop(self.upgrader.lock());
-        }
+        let writer = RwLockWriteGuard::begin(&self.inner, LockRole::Step);
+        let _turn = self.wait_for_turn();
+        unpoisoned(writer.wait())
     }
 
     /// Takes exclusive access, unless the lock is busy.
     #[track_caller]
     pub fn try_write(&self) -> Option<RwLockWriteGuard<'_, T>> {
-        let guard = unless_busy(self.inner.try_write())?;
-        (!self.is_upgrading.load(Ordering::Relaxed)).then_some(guard)
+        let mut writer = RwLockWriteGuard::begin(&self.inner, LockRole::Step);
+
+        // The turn must be free again when other tasks run, or a failed try would affect them.
+        if let Some(_turn) = unless_busy(self.turn.inner.try_lock()) {
+            writer.try_take();
+        }
+        unless_busy(writer.end_try())
     }
 
     /// Waits for shared access that excludes other upgradable readers.
     #[track_caller]
     pub fn upgradable_read(&self) -> RwLockUpgradableReadGuard<'_, T> {
-        let right = UpgradeRight {
+        let reader = RwLockReadGuard::begin(&self.inner, LockRole::Step);
+        RwLockUpgradableReadGuard {
+            turn: self.wait_for_turn(),
+            reader: unpoisoned(reader.wait()),
             lock: self,
-            _upgrader: self.upgrader.lock(),
-        };
-        let reader = self.read();
-        RwLockUpgradableReadGuard { reader, right }
+        }
+    }
+
+    #[track_caller]
+    fn wait_for_turn(&self) -> MutexGuard<'_, ()> {
+        unpoisoned(MutexGuard::begin(&self.turn, LockRole::Auxiliary).wait())
+    }
+
+    fn is_busy(&self) -> bool {
+        let turn = unless_busy(self.turn.inner.try_lock());
+        turn.is_none() || unless_busy(self.inner.inner.try_write()).is_none()
     }
 }
 
 /// The guard of [`RwLock::upgradable_read`].
 #[must_use = "dropping the guard unlocks the lock"]
 pub struct RwLockUpgradableReadGuard<'a, T: ?Sized> {
+    /// This field is dropped first, because other tasks run when `reader` is dropped.
+    turn: MutexGuard<'a, ()>,
     reader: RwLockReadGuard<'a, T>,
-    right: UpgradeRight<'a, T>,
+    lock: &'a RwLock<T>,
 }
 
 impl<'a, T: ?Sized> RwLockUpgradableReadGuard<'a, T> {
     /// Waits for exclusive access, without letting another writer in.
     #[track_caller]
-    pub fn upgrade(guard: Self) -> RwLockWriteGuard<'a, T> {
-        let Self { reader, right } = guard;
-        right.lock.is_upgrading.store(true, Ordering::Relaxed);
+    pub fn upgrade(mut guard: Self) -> RwLockWriteGuard<'a, T> {
+        let writer = RwLockWriteGuard::begin(&guard.lock.inner, LockRole::Step);
 
-        drop(reader);
-        unpoisoned(right.lock.inner.write())
+        // No task may run between the release and the wait, which blocks new readers.
+        guard.reader.role = LockRole::Auxiliary;
+        drop(guard.reader);
+        let writer = unpoisoned(writer.wait());
+
+        drop(guard.turn);
+        writer
     }
 }
 
@@ -147,21 +164,9 @@ impl<T: ?Sized> Deref for RwLockUpgradableReadGuard<'_, T> {
 forward_format!(<T> Debug for RwLockUpgradableReadGuard<'_, T>, |guard| &**guard);
 forward_format!(<T> Display for RwLockUpgradableReadGuard<'_, T>, |guard| &**guard);
 
-/// The exclusive right to upgrade. Dropping it ends the upgrade, even if its task unwinds.
-struct UpgradeRight<'a, T: ?Sized> {
-    lock: &'a RwLock<T>,
-    _upgrader: MutexGuard<'a, ()>,
-}
-
-impl<T: ?Sized> Drop for UpgradeRight<'_, T> {
-    fn drop(&mut self) {
-        self.lock.is_upgrading.store(false, Ordering::Relaxed);
-    }
-}
-
 /// Defines the items that both locks have.
 macro_rules! common {
-    ($Lock:ident, $constructor:ident, $try_lock:ident) => {
+    ($Lock:ident, $constructor:ident) => {
         #[doc = concat!("Calls [`", stringify!($Lock), "::new`].")]
         pub const fn $constructor<T>(value: T) -> $Lock<T> {
             $Lock::new(value)
@@ -184,8 +189,7 @@ macro_rules! common {
             #[track_caller]
             pub fn is_locked(&self) -> bool {
                 // No other task may run while the probe holds the lock.
-                let probe = || unless_busy(self.inner.inner.$try_lock()).is_none();
-                super::step(&self.inner.last_user, "is_locked", probe)
+                super::step(&self.inner.last_user, "is_locked", || self.is_busy())
             }
         }
 
@@ -199,17 +203,5 @@ macro_rules! common {
     };
 }
 
-common!(Mutex, const_mutex, try_lock);
-common!(RwLock, const_rwlock, try_write);
-
-fn unpoisoned<G>(result: LockResult<G>) -> G {
-    result.unwrap_or_else(PoisonError::into_inner)
-}
-
-fn unless_busy<G>(result: TryLockResult<G>) -> Option<G> {
-    match result {
-        Ok(guard) => Some(guard),
-        Err(TryLockError::Poisoned(error)) => Some(error.into_inner()),
-        Err(TryLockError::WouldBlock) => None,
-    }
-}
+common!(Mutex, const_mutex);
+common!(RwLock, const_rwlock);
