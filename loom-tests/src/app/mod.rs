@@ -74,7 +74,9 @@ mod waits;
 mod watchdog;
 mod world;
 
+use core::panic::Location;
 use core::time::Duration;
+use std::io::{Write as _, stderr};
 use std::rc::Rc;
 
 pub use loom::sync;
@@ -261,6 +263,9 @@ impl Model {
     /// Explores the scenario, and prints the [`Report`]. `scenario` is called for each execution,
     /// and creates the nodes, the shared data and the tasks.
     ///
+    /// If the pass is sampled or has a warning, one line also goes directly to the standard error
+    /// stream, where `cargo test` does not capture it.
+    ///
     /// # Panics
     ///
     /// Panics with a trace in the cases in which [`explore`](Self::explore) fails.
@@ -276,9 +281,17 @@ impl Model {
     /// # Errors
     ///
     /// Fails in the cases in which [`explore`](Self::explore) fails.
+    #[track_caller]
     pub fn try_check(&self, scenario: impl Fn(&World) + 'static) -> Result<u64, Failure> {
         let report = self.explore(scenario)?;
         println!("{report}");
+
+        if let Some(caveat) = report.caveat() {
+            // The test harness would capture `eprintln!`. A single write keeps the line together.
+            let site = Location::caller();
+            let line = format!("note: {}:{}: {caveat}\n", site.file(), site.line());
+            let _ = stderr().write_all(line.as_bytes());
+        }
         Ok(report.executions)
     }
 

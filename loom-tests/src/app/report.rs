@@ -67,6 +67,24 @@ impl Report {
     pub const fn is_exhaustive(&self) -> bool {
         matches!(self.coverage, Coverage::Exhaustive { .. }) && self.blind_spots.is_empty()
     }
+
+    /// Returns one line that qualifies the pass, unless the pass is exhaustive and has no warning.
+    pub(super) fn caveat(&self) -> Option<String> {
+        let report = self.to_string();
+        let summary = report.lines().next()?;
+        match (self.coverage, self.warnings().next()) {
+            (Coverage::Sampled { .. }, _) => Some(summary.into()),
+            (Coverage::Exhaustive { .. }, Some(warning)) => Some(format!("{summary}: {warning}")),
+            (Coverage::Exhaustive { .. }, None) => None,
+        }
+    }
+
+    fn warnings(&self) -> impl Iterator<Item = String> {
+        let cycles = self.wait_cycle.iter();
+        let cycles = cycles.map(|cycle| format!("{cycle}; call `forbid_wait_cycles` for a trace"));
+        let blind_spots = self.blind_spots.iter().map(ToString::to_string);
+        blind_spots.chain(cycles)
+    }
 }
 
 impl fmt::Display for Report {
@@ -121,14 +139,8 @@ impl fmt::Display for Report {
             )?;
         }
 
-        for blind_spot in &self.blind_spots {
-            write!(f, "\nwarning: {blind_spot}")?;
-        }
-        if let Some(cycle) = &self.wait_cycle {
-            write!(
-                f,
-                "\nwarning: {cycle}; call `forbid_wait_cycles` for a trace"
-            )?;
+        for warning in self.warnings() {
+            write!(f, "\nwarning: {warning}")?;
         }
         Ok(())
     }

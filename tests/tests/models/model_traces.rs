@@ -1,7 +1,8 @@
-//! The parts of a trace that lead to a stuck task's code.
+//! The output of a model: the trace of a stuck task, and the note on a partial search.
 
 use std::process::Command;
 use std::rc::Rc;
+use std::time::Duration;
 
 use rm_loom::app::{Model, World, sync};
 use tokio::sync::Notify;
@@ -74,4 +75,58 @@ fn deadlock_of_loom_mutexes_prints_its_trace() {
         errors.contains("web#2 is stuck") && errors.contains("writes row = 1"),
         "{errors}"
     );
+}
+
+/// Runs the test `name` in a child process with captured output. Returns the notes that it shows.
+fn uncaptured_notes(name: &str) -> Vec<String> {
+    let mut child = Command::new(std::env::current_exe().unwrap());
+    child.arg(name).env(CHILD, "1");
+    let output = child.env_remove("RUST_TEST_NOCAPTURE").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let notes = errors.lines().filter(|line| line.starts_with("note: "));
+    notes.map(String::from).collect()
+}
+
+fn write_once(world: &World) {
+    let row = world.shared("row", 0);
+    world.node("web").spawn(async move |_| {
+        row.set(1);
+        Ok(())
+    });
+}
+
+#[test]
+fn sampled_pass_shows_one_line_past_the_capture() {
+    if std::env::var_os(CHILD).is_some() {
+        let model = Model::lenient().time_limit(Duration::ZERO);
+        return model.check(write_once);
+    }
+
+    let notes = uncaptured_notes("sampled_pass_shows_one_line");
+    assert_eq!(notes.len(), 1, "{notes:?}");
+    assert!(notes[0].contains(file!()), "{notes:?}");
+    assert!(notes[0].contains("sampled, because"), "{notes:?}");
+}
+
+#[test]
+fn pass_with_a_warning_shows_one_line_past_the_capture() {
+    if std::env::var_os(CHILD).is_some() {
+        return Model::lenient().check(|world| world.node("web").spawn(async |_| Ok(())));
+    }
+
+    let notes = uncaptured_notes("pass_with_a_warning_shows_one_line");
+    assert_eq!(notes.len(), 1, "{notes:?}");
+    assert!(notes[0].contains("no task used `Shared`"), "{notes:?}");
+}
+
+#[test]
+fn exhaustive_pass_shows_no_line_past_the_capture() {
+    if std::env::var_os(CHILD).is_some() {
+        return Model::lenient().check(write_once);
+    }
+
+    let notes = uncaptured_notes("exhaustive_pass_shows_no_line");
+    assert!(notes.is_empty(), "{notes:?}");
 }
