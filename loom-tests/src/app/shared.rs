@@ -22,7 +22,8 @@ const SHOWN_MAX: usize = 200;
 ///
 /// # Examples
 ///
-/// Behind a trait, return the future from a method with `#[track_caller]`. Traces then name the
+/// Implement a trait for a newtype, because a test in `tests/` owns neither your library's trait
+/// nor this type. Return the future from a method with `#[track_caller]`, so that traces name the
 /// line that calls the method.
 ///
 /// ```
@@ -32,10 +33,12 @@ const SHOWN_MAX: usize = 200;
 ///     fn balance(&self, account: usize) -> impl Future<Output = u64> + Send;
 /// }
 ///
-/// impl Store for Shared<Vec<u64>> {
+/// struct Db(Shared<Vec<u64>>);
+///
+/// impl Store for Db {
 ///     #[track_caller]
 ///     fn balance(&self, account: usize) -> impl Future<Output = u64> + Send {
-///         self.read_async(move |balances| balances[account])
+///         self.0.read_async(move |balances| balances[account])
 ///     }
 /// }
 /// ```

@@ -63,15 +63,18 @@ impl Row {
     }
 }
 
-impl Store for Shared<Row> {
+#[derive(Clone)]
+struct Db(Shared<Row>);
+
+impl Store for Db {
     #[track_caller]
     fn load(&self, token: u64) -> impl Future<Output = Outcome<u32>> + Send {
-        self.send_update(move |row| Ok(row.load(token)))
+        self.0.send_update(move |row| Ok(row.load(token)))
     }
 
     #[track_caller]
     fn save(&self, token: u64, count: u32) -> impl Future<Output = Outcome<()>> + Send {
-        self.send_update(move |row| {
+        self.0.send_update(move |row| {
             let old = std::mem::replace(row.admit(token)?, count);
             assert_eq!(old + 1, count, "an update was lost");
             Ok(())
@@ -82,10 +85,10 @@ impl Store for Shared<Row> {
 #[test]
 fn no_update_is_lost() {
     Model::strict().check(|world| {
-        let row = world.shared("row", Row::default());
+        let db = Db(world.shared("row", Row::default()));
         for name in ["web-1", "web-2"] {
             let node = world.node(name);
-            let service = service(node.client().clone(), row.clone());
+            let service = service(node.client().clone(), db.clone());
             node.spawn(async move |_| {
                 let request = Request::post("/count").body(Body::empty())?;
                 match service.oneshot(request).await?.status() {
@@ -99,7 +102,7 @@ fn no_update_is_lost() {
 
 /// A store that gives every request the same token.
 #[derive(Clone)]
-struct Unfenced(Shared<Row>);
+struct Unfenced(Db);
 
 impl Store for Unfenced {
     fn load(&self, _: u64) -> impl Future<Output = Outcome<u32>> + Send {
@@ -114,7 +117,7 @@ impl Store for Unfenced {
 #[test]
 fn update_is_lost_without_fencing() {
     let failure = Model::strict().verdict(|world| {
-        let store = Unfenced(world.shared("row", Row::default()));
+        let store = Unfenced(Db(world.shared("row", Row::default())));
         for node in ["web-1", "web-2"].map(|name| world.node(name)) {
             let state = State((node.client().clone(), store.clone()));
             node.spawn(async move |_| {

@@ -1,4 +1,7 @@
 //! A stand-in for `dashmap::DashMap`, in which all keys share one shard.
+//!
+//! It suits only single operations on one key. In dashmap, a scan is not atomic, and a nested read
+//! passes a waiting writer.
 
 use std::{collections::HashMap, hash::Hash, ops::Deref};
 
