@@ -138,6 +138,26 @@ impl Deviation {
     }
 }
 
+/// The deviations that the search makes during a pause. A plan can still make any other one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Openness {
+    #[default]
+    Open,
+    /// Only the loss of this node's lease.
+    LeaseLoss(NodeId),
+    Closed,
+}
+
+impl Openness {
+    fn allows(self, choice: Choice) -> bool {
+        match self {
+            Self::Open => true,
+            Self::LeaseLoss(node) => choice == Choice::Inject(Fault::LeaseLoss(node)),
+            Self::Closed => false,
+        }
+    }
+}
+
 /// The decision at the point of a local step.
 pub(super) enum LocalPoint {
     Closed,
@@ -213,6 +233,8 @@ pub(super) struct Chooser {
     has_free_suspension: bool,
     /// The index of the deviation that yields without a preemption, if this is a control.
     control: Option<usize>,
+    /// The restriction of the current pause, which ends at a deviation or at the choice of a task.
+    pub(super) openness: Openness,
     /// The seed for the choices of `select!`.
     pub(super) seed: u8,
     /// The number of points so far.
@@ -285,6 +307,7 @@ impl Chooser {
             local_points: 0,
             has_free_suspension: false,
             control: None,
+            openness: Openness::Open,
             seed,
             points: 0,
             made: Plan(reseeding.into_iter().collect()),
@@ -314,11 +337,14 @@ impl Chooser {
         let others = ready[1..].iter().map(|&task| switch(task));
         let others: Vec<_> = others.filter(|&choice| self.can_afford(choice)).collect();
         let random = match &mut self.source {
-            ChoiceSource::Sample(sampler) => Some(switch(sampler.highest_priority(ready))),
-            ChoiceSource::Plan(_) => None,
+            ChoiceSource::Sample(sampler) if self.openness == Openness::Open => {
+                Some(switch(sampler.highest_priority(ready)))
+            }
+            ChoiceSource::Sample(_) | ChoiceSource::Plan(_) => None,
         };
         let choice = self.choose(&others, random);
         self.is_after_fault = false;
+        self.openness = Openness::Open;
         match choice {
             Some(Choice::Switch(task) | Choice::Preempt(task)) => task,
             _ => ready[0],
@@ -465,21 +491,23 @@ impl Chooser {
     fn choose(&mut self, options: &[Choice], random: Option<Choice>) -> Option<Choice> {
         let point = self.points;
         self.points += 1;
+
+        let is_allowed = |choice: &Choice| self.openness.allows(*choice);
         let wanted = match &mut self.source {
-            ChoiceSource::Sample(_) => random,
+            ChoiceSource::Sample(_) => random.filter(is_allowed),
             ChoiceSource::Plan(plan)
                 if plan.is_empty() && self.is_collecting && !options.is_empty() =>
             {
                 let (fingerprint, is_after_fault) = (self.hasher.finish(), self.is_after_fault);
-                self.alternatives
-                    .extend(options.iter().map(|&choice| Alternative {
-                        deviation: Deviation { point, choice },
-                        fingerprint,
-                        follows_fault: match choice {
-                            Choice::Switch(_) | Choice::Preempt(_) => is_after_fault,
-                            _ => matches!(choice, Choice::End(_)),
-                        },
-                    }));
+                let allowed = options.iter().copied().filter(is_allowed);
+                self.alternatives.extend(allowed.map(|choice| Alternative {
+                    deviation: Deviation { point, choice },
+                    fingerprint,
+                    follows_fault: match choice {
+                        Choice::Switch(_) | Choice::Preempt(_) => is_after_fault,
+                        _ => matches!(choice, Choice::End(_)),
+                    },
+                }));
                 None
             }
             ChoiceSource::Plan(plan) => plan
@@ -504,6 +532,7 @@ impl Chooser {
                 self.is_after_fault = true;
             }
         }
+        self.openness = Openness::Open;
         self.prefix = self.fingerprint();
         self.made.0.push(deviation);
     }

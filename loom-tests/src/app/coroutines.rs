@@ -6,7 +6,7 @@ use std::rc::Rc;
 use generator::{Generator, Gn};
 use rm_core::testing::quiet::take_panic_text;
 
-use super::choice::{Choice, Chooser};
+use super::choice::{Choice, Chooser, Openness};
 use super::clock::Clock;
 use super::execution::{
     Activity, Execution, Pause, STACK_WORDS, Scheduler, Setup, Stop, TaskStatus,
@@ -136,6 +136,7 @@ impl Driver<'_> {
         execution.settle();
         while !execution.has_stopped() && !std::thread::panicking() {
             let preempted = execution.take_preempted();
+            execution.chooser.borrow_mut().openness = self.openness(preempted);
             execution.inject_faults();
             execution.delay_requests();
             self.start_new_tasks();
@@ -150,6 +151,21 @@ impl Driver<'_> {
                 Some(task) => self.take_turn(task),
                 None => self.on_stall(),
             }
+        }
+    }
+
+    /// Returns the deviations that the search needs before the next turn. They are restricted only
+    /// if the task that ran last continues a compound operation by default.
+    fn openness(&self, preempted: Option<TaskId>) -> Openness {
+        let Some((task, _)) = self.slice.filter(|&(_, steps)| steps < SLICE) else {
+            return Openness::Open;
+        };
+
+        let openness = self.execution.openness_of(task);
+        let continues = || preempted.is_none() && self.ready_tasks().last() == Some(&task);
+        match openness != Openness::Open && continues() {
+            true => openness,
+            false => Openness::Open,
         }
     }
 

@@ -8,6 +8,7 @@
 //! Unwinding instead could poison the application's mutexes. No `RefCell` is borrowed while
 //! application code runs.
 
+mod compounds;
 mod cycles;
 mod delays;
 mod disruptions;
@@ -46,11 +47,12 @@ use rm_core::testing::trial::{Deployment, Trial};
 use rm_node::Client;
 use rm_node::internal::client_in_model;
 
+use self::compounds::CompoundState;
 use self::cycles::TimedOutRequest;
 use self::disruptions::Disruptions;
 use self::local::{Handover, LocalSteps, StretchStart};
-pub(super) use self::mutexes::{LockCall, LockRole};
 use self::mutexes::Mutexes;
+pub(super) use self::mutexes::{LockCall, LockRole};
 use self::origins::Origins;
 use self::round_trip::Traffic;
 pub(super) use self::round_trip::{Leg, SentUpdate, Transit};
@@ -62,6 +64,7 @@ use self::turns::{Turn, TurnState};
 use super::blind_spot::BlindSpot;
 use super::choice::Chooser;
 use super::clock::{Clock, WakeFlag};
+use super::contention::{Contention, LockUsers};
 use super::ids::{NodeId, TaskId};
 use super::isolation::Attempt;
 use super::trace::{CallSite, Site, StepTrace};
@@ -127,6 +130,7 @@ pub(super) struct Setup {
     /// The handovers after which a task cannot be suspended.
     pub(super) locked_handovers: RefCell<BTreeSet<Handover>>,
     pub(super) blind_spots: RefCell<BTreeSet<BlindSpot>>,
+    pub(super) contention: RefCell<Contention>,
     /// Whether a task has accessed [`Shared`](super::Shared) data.
     pub(super) has_used_store: Cell<bool>,
     /// The names of the spawned tasks that have continued after a release.
@@ -156,6 +160,7 @@ pub(super) struct Execution {
     /// The number of messages to and from stores so far.
     messages_sent: Cell<u64>,
     waits: RefCell<Waits>,
+    lock_users: RefCell<LockUsers>,
     /// The requests that have timed out since time last passed.
     timed_out: RefCell<Vec<TimedOutRequest>>,
     local_locks: Cell<usize>,
@@ -235,6 +240,7 @@ impl Execution {
             outages_started: Cell::new(0),
             messages_sent: Cell::new(0),
             waits: RefCell::default(),
+            lock_users: RefCell::default(),
             timed_out: RefCell::default(),
             local_locks: Cell::new(0),
             time_passed_at: Cell::new(0),
@@ -321,6 +327,7 @@ impl Execution {
             wake_flag: self.clock.wake_flag(TaskId(index as u8)),
             traffic: Traffic::default(),
             turn: Turn::default(),
+            compound: CompoundState::default(),
             spawn_site: Location::caller(),
             next_start: StretchStart::Step,
             was_forced_to_yield: false,
@@ -485,9 +492,10 @@ impl Execution {
             TurnState::Unwanted | TurnState::Granted => (TaskStatus::Blocked, TurnState::Unwanted),
         };
         if !self.pause_in_transit(task, flag) {
-            self.suspend(task, status);
+            let openness = self.with_task(task, |task| task.turn.openness);
+            self.pause_with(task, openness, || self.suspend(task, status));
         }
-        self.with_task(task, |task| task.turn.state = turn);
+        self.with_task(task, |task| task.turn.set(turn));
     }
 
     /// Adds the requests for which `task` has begun to wait to the trace.
@@ -545,11 +553,15 @@ impl Execution {
             return;
         };
 
-        let is_needed = self.has_neighbor(task) || self.clock.alive_tasks() > 0;
-        if is_needed && !self.has_stopped() && self.can_suspend(task, pause) {
+        if self.may_share_memory(task) && !self.has_stopped() && self.can_suspend(task, pause) {
             self.with_task(task, |task| task.status = TaskStatus::Ready(pause));
             self.switch(task);
         }
+    }
+
+    /// Returns `true` if another task may run on the node of `task`.
+    fn may_share_memory(&self, task: TaskId) -> bool {
+        self.has_neighbor(task) || self.clock.alive_tasks() > 0
     }
 
     fn has_neighbor(&self, task: TaskId) -> bool {
@@ -645,6 +657,9 @@ impl Execution {
     pub(super) fn record(&self, identity: impl Hash, action: String, site: Option<CallSite>) {
         if let Some(site) = site {
             self.note_step_site(site);
+        }
+        if let Some(task) = self.running_task() {
+            self.with_task(task, |task| task.compound.has_effect = true);
         }
 
         self.trace_task(|trace, name| {

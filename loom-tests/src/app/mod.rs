@@ -59,6 +59,7 @@ mod alarm;
 mod blind_spot;
 mod choice;
 mod clock;
+mod contention;
 mod coop;
 mod coroutines;
 mod execution;

@@ -118,6 +118,7 @@ impl Search {
             counters: watchdog.counters.clone(),
             locked_handovers: RefCell::default(),
             blind_spots: RefCell::default(),
+            contention: RefCell::default(),
             has_used_store: false.into(),
             spawned_releasers: RefCell::default(),
         });
@@ -293,6 +294,9 @@ impl Search {
                 }
                 outcome => outcome?,
             };
+            if self.setup.contention.borrow_mut().take_restart() {
+                return Err(Halt::Use(self.runner.engine));
+            }
             if run.is_cut {
                 frontier.note_gap();
             }

@@ -43,6 +43,15 @@ pub trait Monitor {
     #[doc(hidden)]
     fn after_release(&self) {}
 
+    /// Records the start of a [`Compound`] operation. Returns the argument for
+    /// [`end_compound`](Self::end_compound), or `None` if the monitor ignores this operation.
+    fn begin_compound(&self) -> Option<usize> {
+        None
+    }
+
+    /// Records the end of a [`Compound`] operation, which may happen during a panic.
+    fn end_compound(&self, _: usize) {}
+
     /// Announces the use of a type that is not registered. The monitor may unwind.
     #[doc(hidden)]
     fn on_missing_type(&self, _: TypeId) {}
@@ -85,9 +94,9 @@ pub trait Monitor {
 #[derive(Clone, Copy, Debug)]
 pub enum Operation<'a> {
     /// A request for the named mode.
-    Acquire(&'a str),
+    Acquire(&'a str, Sharing),
     /// A conversion to the named mode.
-    Convert(&'a str),
+    Convert(&'a str, Sharing),
     /// A release of part of a hold.
     Downgrade,
     /// A check of a guard's validity.
@@ -100,6 +109,15 @@ pub enum Operation<'a> {
     Release,
 }
 
+/// The compatibility of a mode with itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sharing {
+    /// Requests for the mode never block each other.
+    Shared,
+    /// Requests for the mode may block each other.
+    Exclusive,
+}
+
 /// The way in which a request ended.
 #[derive(Clone, Copy, Debug)]
 pub enum RequestEnd<'a> {
@@ -109,6 +127,37 @@ pub enum RequestEnd<'a> {
     Failed(&'a AcquireError),
     /// The request was dropped before it returned an outcome.
     Dropped,
+}
+
+/// A scope whose lock operations belong to one call of the application, such as the requests for a
+/// path and its ancestors. No application code runs between them. A future enters one in each poll.
+#[must_use = "dropping this value ends the scope"]
+pub struct Compound(Option<(Rc<dyn Monitor>, usize)>);
+
+impl Compound {
+    /// Starts a scope, which lasts until the value is dropped. Scopes can be nested.
+    #[inline(always)]
+    pub fn enter() -> Self {
+        let Some(monitor) = current() else {
+            return Self(None);
+        };
+        Self(monitor.begin_compound().map(|token| (monitor, token)))
+    }
+}
+
+impl Drop for Compound {
+    #[inline(always)]
+    fn drop(&mut self) {
+        if let Some((monitor, token)) = &self.0 {
+            monitor.end_compound(*token);
+        }
+    }
+}
+
+impl fmt::Debug for Compound {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Compound").finish_non_exhaustive()
+    }
 }
 
 #[cfg(feature = "testing")]

@@ -23,7 +23,7 @@ use core::task::{Context, Poll, ready};
 use core::{fmt, mem};
 use std::time::Instant;
 
-use rm_core::monitor;
+use rm_core::monitor::{self, Compound};
 use rm_core::owner::Precedence;
 use rm_core::runtime::{AcquireError, Convert, Handle, Held, WaitLimit, WaitMode, block_on};
 
@@ -113,6 +113,7 @@ impl PathGuard {
     /// ```
     #[track_caller]
     pub fn downgrade(&mut self) -> Result<(), AcquireError> {
+        let _compound = Compound::enter();
         if let Some(why) = self.why_lost() {
             return Err(why.into());
         }
@@ -140,6 +141,7 @@ impl PathGuard {
 
     /// Reduces the ancestors to the intention to read, from the bottom up.
     fn restore_intentions(&mut self) {
+        let _compound = Compound::enter();
         for ancestor in &mut self.guards[1..] {
             if ancestor.mode() != PathMode::IntentRead {
                 ancestor.reduce(&PathMode::IntentRead.into());
@@ -316,6 +318,7 @@ impl<G: BorrowMut<PathGuard>> Future for PathUpgrade<G> {
     type Output = Result<(), AcquireError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let _compound = Compound::enter();
         let outcome = ready!(self.poll_conversions(cx));
         if let Some(guard) = self.end() {
             self.state = PathUpgradeState::Done(guard);

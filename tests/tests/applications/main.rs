@@ -9,5 +9,6 @@ mod lock_type;
 // In this target, each model that fails runs again with unrelated tickers.
 #[path = "../models/main.rs"]
 mod models;
+mod paths;
 mod read_cache;
 mod resize;

@@ -243,6 +243,15 @@ impl Execution {
         self.end_stretch(task);
     }
 
+    /// Withholds the preemptions of the current stretch, which lies within a compound operation.
+    pub(super) fn close_stretch(&self, task: TaskId) {
+        if let Some(stretch) = self.local.stretch.borrow_mut().as_mut()
+            && stretch.task == task
+        {
+            stretch.opening = None;
+        }
+    }
+
     /// Forgets the stretch of a spawned task whose poll has returned without a call of the model.
     pub(super) fn discard_stretch(&self) {
         self.local.stretch.take();

@@ -17,6 +17,7 @@ use super::task::Attempt;
 use super::{Execution, Pause, Stop};
 use crate::app::blind_spot;
 use crate::app::choice::Fault;
+use crate::app::contention::LockUse;
 use crate::app::ids::{NodeId, TaskId};
 use crate::app::trace::CallSite;
 
@@ -35,7 +36,7 @@ const RETRIES_MAX: usize = ROUNDS_MAX / 2;
 impl Execution {
     fn record_operation(&self, task: TaskId, lock: &ResourceKey, operation: Operation<'_>) {
         let site = self.with_task(task, |task| match operation {
-            Operation::Acquire(_) | Operation::Convert(_) => {
+            Operation::Acquire(..) | Operation::Convert(..) => {
                 let own = task.sites.remove(&Some(lock.clone()));
                 own.or(task.sites.get(&None).copied())
             }
@@ -46,16 +47,38 @@ impl Execution {
             | Operation::WriteValue => task.sites.remove(&Some(lock.clone())),
         });
         let action = match operation {
-            Operation::Acquire(mode) => format!("requests `{lock}` ({mode})"),
-            Operation::Convert(mode) => format!("converts `{lock}` to {mode}"),
+            Operation::Acquire(mode, _) => format!("requests `{lock}` ({mode})"),
+            Operation::Convert(mode, _) => format!("converts `{lock}` to {mode}"),
             Operation::Downgrade => format!("downgrades `{lock}`"),
             Operation::Check => format!("checks its guard of `{lock}`"),
             Operation::ReadValue => format!("reads the value of `{lock}`"),
             Operation::WriteValue => format!("writes the value of `{lock}`"),
             Operation::Release => format!("releases `{lock}`"),
         };
-        self.record(action.clone(), action, site);
+        let record = || self.record(action.clone(), action, site);
+        self.note_part(task, lock, operation, record);
         self.trace_task(|trace, _| trace.expect_outcome(lock));
+    }
+
+    /// Returns `Ready` when `task` may submit a request.
+    fn poll_request_turn(
+        &self,
+        cx: &Context<'_>,
+        task: TaskId,
+        lock: &ResourceKey,
+        operation: Operation<'_>,
+    ) -> Poll<()> {
+        // A pause that another future of the task has requested stays open.
+        if !self.with_task(task, |task| task.turn.is_unwanted()) {
+            return self.poll_turn(cx);
+        }
+
+        let openness = self.prepare_pause(task, lock, operation);
+        let turn = self.pause_with(task, openness, || self.poll_turn(cx));
+        if turn.is_pending() {
+            self.with_task(task, |task| task.turn.openness = openness);
+        }
+        turn
     }
 
     /// Returns the error with which the search makes a request fail, if any.
@@ -106,6 +129,10 @@ impl Execution {
         type_id: TypeId,
         lock: &ResourceKey,
     ) -> Result<Option<ResourceView>, AcquireError> {
+        if let Some(task) = self.current_task() {
+            self.note_lock_use(task, lock, LockUse::Exclusive);
+        }
+
         self.record("observe", format!("looks up the holders of `{lock}`"), None);
         self.trace_task(|trace, _| trace.expect_outcome(lock));
         if let Some(error) = self.injected_error(lock, WaitMode::Forever) {
@@ -164,13 +191,28 @@ impl Monitor for Execution {
         let Some(task) = self.current_task() else {
             return;
         };
-        self.step(Pause::Exclusive);
+
+        // Whether a request finds its credit in the cache depends even on other readers.
+        if matches!(operation, Operation::Acquire(..)) {
+            self.note_lock_use(task, lock, LockUse::Exclusive);
+        }
+
+        let openness = self.prepare_pause(task, lock, operation);
+        self.pause_with(task, openness, || self.step(Pause::Exclusive));
         self.record_operation(task, lock, operation);
         if matches!(operation, Operation::Release) {
             self.check_woken_holders();
             self.waits.borrow_mut().release(task, lock);
             self.report_cycle(self.waits.borrow().confirmed_cycle());
         }
+    }
+
+    fn begin_compound(&self) -> Option<usize> {
+        self.enter_compound().map(TaskId::index)
+    }
+
+    fn end_compound(&self, task: usize) {
+        self.leave_compound(TaskId(task as u8));
     }
 
     fn on_missing_type(&self, id: TypeId) {
@@ -206,7 +248,7 @@ impl Monitor for Execution {
         let Some(task) = self.current_task() else {
             return Poll::Ready(Ok(()));
         };
-        ready!(self.poll_turn(cx));
+        ready!(self.poll_request_turn(cx, task, lock, operation));
         ready!(self.poll_await(cx));
         self.record_operation(task, lock, operation);
         self.note_attempt(task, lock);
@@ -215,7 +257,7 @@ impl Monitor for Execution {
             self.return_to_task();
             return Poll::Ready(Err(error));
         }
-        let is_conversion = matches!(operation, Operation::Convert(_));
+        let is_conversion = matches!(operation, Operation::Convert(..));
         self.waits.borrow_mut().request(task, lock, is_conversion);
         Poll::Ready(Ok(()))
     }
@@ -229,6 +271,7 @@ impl Monitor for Execution {
             RequestEnd::Failed(error) => self.after(lock, format_args!("{error}")),
             RequestEnd::Dropped => self.record("drop", format!("stops waiting for `{lock}`"), None),
         }
+        self.note_part_end(task, end);
         self.check_wait_cycle(task, lock, end);
         let request = self.waits.borrow_mut().end_request(task, lock);
         if matches!(end, RequestEnd::Failed(error) if !error.is_temporary()) {
@@ -243,7 +286,7 @@ impl Monitor for Execution {
                 self.waits.borrow_mut().hold(task, lock);
             }
             if request.is_some() {
-                self.step_within_node(Pause::WithinPoll);
+                self.step_after_grant(task, lock);
             }
         }
         self.return_to_task();

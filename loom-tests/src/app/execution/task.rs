@@ -9,6 +9,7 @@ use std::sync::Arc;
 use rm_core::id::ResourceKey;
 use rm_core::time::Time;
 
+use super::compounds::CompoundState;
 use super::local::StretchStart;
 use super::round_trip::Traffic;
 use super::turns::Turn;
@@ -31,6 +32,7 @@ pub(in crate::app) struct ModelTask {
     pub(super) wake_flag: Arc<WakeFlag>,
     pub(super) traffic: Traffic,
     pub(super) turn: Turn,
+    pub(super) compound: CompoundState,
     /// The call of `Node::spawn`, for a task that comes from there.
     pub(super) spawn_site: CallSite,
     /// The event that precedes the next poll.

@@ -7,6 +7,7 @@ use core::task::{Context, Poll, Waker};
 
 use super::{Execution, Pause, TaskStatus};
 use crate::app::blind_spot;
+use crate::app::choice::Openness;
 use crate::app::ids::TaskId;
 
 /// The permission of one task to take a step.
@@ -19,6 +20,21 @@ pub(super) struct Turn {
     pub(super) is_contended: bool,
     /// Whether a message to or from a store waits for the turn.
     pub(super) is_for_message: bool,
+    /// The deviations that the search needs before the requested turn.
+    pub(super) openness: Openness,
+}
+
+impl Turn {
+    /// Ends the pause for which the turn was requested, if any.
+    pub(super) const fn set(&mut self, state: TurnState) {
+        self.state = state;
+        self.openness = Openness::Open;
+    }
+
+    /// Returns `true` if the task neither has the turn nor waits for it.
+    pub(super) const fn is_unwanted(&self) -> bool {
+        matches!(self.state, TurnState::Unwanted) && self.wakers.is_empty()
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,6 +69,8 @@ impl Execution {
 
     /// Arranges for the waker of `cx` to be woken when it is the turn of `task`.
     pub(super) fn request_turn(&self, task: TaskId, cx: &Context<'_>) {
+        self.with_task(task, |task| task.turn.openness = Openness::Open);
+
         if !self.is_spawned(task) {
             // `wait` suspends the task when its poll has returned.
             self.with_task(task, |task| task.turn.state = TurnState::Requested);
@@ -88,7 +106,7 @@ impl Execution {
     pub(super) fn grant_turn(&self, task: TaskId) {
         let wakers = self.with_task(task, |task| {
             task.status = TaskStatus::Blocked;
-            task.turn.state = TurnState::Granted;
+            task.turn.set(TurnState::Granted);
             task.turn.is_for_message = false;
             task.turn.is_contended = task.turn.wakers.len() > 1;
             core::mem::take(&mut task.turn.wakers)

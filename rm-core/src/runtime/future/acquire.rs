@@ -234,7 +234,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         }
 
         if self.waiting.is_none() {
-            let operation: fn(&str) -> Operation<'_> = |mode| Operation::Acquire(mode);
+            let operation: fn(&str, _) -> Operation<'_> =
+                |mode, sharing| Operation::Acquire(mode, sharing);
             ready!(resource.poll_announce(cx, &self.ask.level, self.ask.patience, operation))?;
         }
 

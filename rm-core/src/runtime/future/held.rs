@@ -5,12 +5,13 @@ use core::ops::Deref;
 use core::sync::atomic::{AtomicU32, Ordering};
 use core::task::{Context, Poll};
 use core::time::Duration;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::error::LostReason;
-use crate::monitor::{self, Operation, RequestEnd};
+use crate::monitor::{self, Operation, RequestEnd, Sharing};
 use crate::primitives::FastPath;
-use crate::resource::{ResourceType, describe_mode};
+use crate::resource::{ResourceType, describe_mode, reported_mode};
 use crate::runtime::error::AcquireError;
 use crate::runtime::fast_path::Pass;
 use crate::runtime::request::ask::WaitMode;
@@ -129,8 +130,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         label: Option<&str>,
     ) -> Option<Self> {
         if let Some(monitor) = monitor::current() {
-            let mode = describe_mode::<T>(ask, resource.capital());
-            monitor.before(resource.key(), Operation::Acquire(&mode));
+            let (mode, sharing) = resource.announced_mode(ask);
+            monitor.before(resource.key(), Operation::Acquire(&mode, sharing));
         }
 
         let (hold_key, fence) = resource.take(ask, path, label)?;
@@ -333,15 +334,28 @@ impl<T: ResourceType> Resource<T> {
         cx: &Context<'_>,
         ask: &T::Level,
         wait_mode: WaitMode,
-        operation: fn(&str) -> Operation<'_>,
+        operation: fn(&str, Sharing) -> Operation<'_>,
     ) -> Poll<Result<(), AcquireError>> {
         let Some(monitor) = monitor::current() else {
             return Poll::Ready(Ok(()));
         };
 
-        let mode = describe_mode::<T>(ask, self.capital());
+        let (mode, sharing) = self.announced_mode(ask);
         monitor.on_node(&self.context().name);
-        monitor.poll_request(cx, self.key(), operation(&mode), wait_mode)
+        monitor.poll_request(cx, self.key(), operation(&mode, sharing), wait_mode)
+    }
+
+    /// Returns the description of `ask` in a trace, and whether equal requests can share the lock.
+    fn announced_mode(&self, ask: &T::Level) -> (Cow<'static, str>, Sharing) {
+        let capital = self.capital();
+        let mode = match reported_mode::<T>(self.key(), ask, capital) {
+            renamed if renamed != T::mode_name(ask, capital) => renamed.into(),
+            _ => describe_mode::<T>(ask, capital),
+        };
+        match T::fast_path_for(ask, capital) {
+            Some(FastPath::Shared) => (mode, Sharing::Shared),
+            _ => (mode, Sharing::Exclusive),
+        }
     }
 
     /// Reports that a request was granted with the fencing token `fence`.
