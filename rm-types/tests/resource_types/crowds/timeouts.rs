@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use rm_core::runtime::{AcquireError, BlockerKind};
 use rm_rwlock::RwLock;
 use rm_types::byte_range::ByteRange;
+use rm_types::{PathLock, PathType};
 
 use super::net::{Net, Pending, TICK, ms, poll, start};
 
@@ -286,4 +287,71 @@ fn timeout_says_that_the_holder_is_unknown() {
     let _guard = net.granted(lock(&net, 1).write_owned());
     let error = net.denied(lock(&net, 2).write_owned().deadline(Instant::now()));
     assert!(error.to_string().ends_with("holder is unknown"), "{error}");
+}
+
+/// Returns the timeout of `second`, which is queued behind `writer`, which waits for `first`.
+fn nested_timeout<F: 'static, W: 'static, S: 'static>(
+    net: &Net,
+    first: impl Future<Output = Result<F, AcquireError>>,
+    writer: impl Future<Output = Result<W, AcquireError>> + 'static,
+    second: impl FnOnce() -> Pending<S>,
+) -> AcquireError {
+    let _guard = net.granted(first);
+
+    // A path request takes one step for each poll.
+    let mut writer = start(writer);
+    for _ in 0..3 {
+        net.ticks(10);
+        assert!(poll(writer.as_mut()).is_none());
+    }
+    net.ticks(10);
+    net.denied(second())
+}
+
+#[test]
+fn nested_read_names_the_first_read_of_its_own_node() {
+    let on_one_node = [
+        (&[0_usize][..], 0, 0),
+        (&[0], 0, 1),
+        (&[0], 1, 0),
+        (&[0], 1, 1),
+    ];
+    for (creditors, reader, writer) in TREES.into_iter().chain(on_one_node) {
+        let net = Net::new(creditors, 1);
+        let read = || lock(&net, reader).read_owned();
+        let (first, write) = (read().label("outer"), lock(&net, writer).write_owned());
+        let error = nested_timeout(&net, first, write, || start(read().timeout(ms(500))));
+        assert_eq!(
+            labels(&error),
+            ["outer"],
+            "{creditors:?} {reader} {writer}: {error}"
+        );
+    }
+}
+
+#[test]
+fn nested_read_of_a_range_names_only_the_read_that_blocks_the_writer() {
+    for (creditors, reader, writer) in TREES {
+        let net = Net::new(creditors, 1);
+        let file = |node: usize| ByteRange::new(&net.nodes[node], "file");
+        let _other = net.granted(file(reader).read_owned(500..600).label("other"));
+
+        let first = file(reader).read_owned(0..10).label("outer");
+        let second = || start(file(reader).read_owned(0..10).timeout(ms(500)));
+        let error = nested_timeout(&net, first, file(writer).write_owned(0..100), second);
+        assert_eq!(labels(&error), ["outer"], "{creditors:?}: {error}");
+    }
+}
+
+#[test]
+fn nested_read_below_a_path_names_the_first_read() {
+    for (creditors, reader, writer) in TREES {
+        let net = Net::with_types(creditors, 1, PathType::register);
+        let path = |node: usize, path| PathLock::new(&net.nodes[node], path);
+
+        let first = path(reader, "a/b").read().label("outer");
+        let second = || start(path(reader, "a/b").read().timeout(ms(500)));
+        let error = nested_timeout(&net, first, path(writer, "a").write(), second);
+        assert_eq!(labels(&error), ["outer"], "{creditors:?}: {error}");
+    }
 }
