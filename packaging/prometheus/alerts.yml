@@ -54,7 +54,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the etcd server {{ $labels.instance }} is at {{ $value | humanizePercentage }} of its quota"
-          description: "At the quota, all members lose their membership. Run etcdctl compact and etcdctl defrag, and enable automatic compaction."
+          description: "At the quota, all members lose their membership. Run the commands in docs/operations/troubleshooting.md#etcd-is-full."
 
       - alert: RmdReportsMissing
         expr: rmd_reports_missing > 0

@@ -4,6 +4,8 @@
 mod cluster;
 #[cfg(feature = "etcd")]
 mod connections;
+#[cfg(feature = "etcd")]
+mod full_etcd;
 #[cfg(all(feature = "etcd", feature = "http"))]
 mod http_cluster;
 #[cfg(all(feature = "etcd", feature = "http"))]

@@ -92,9 +92,8 @@ pub enum CoordinatorError {
     },
     /// etcd's database is full. It rejects writes, so no node can remain a member.
     #[error(
-        "etcd at {endpoint} is full and rejects writes: run 'etcdctl compact', 'etcdctl \
-         defrag' and 'etcdctl alarm disarm', and start it with \
-         --auto-compaction-retention=1h"
+        "etcd at {endpoint} is full and rejects writes: run the commands in \
+         docs/operations/troubleshooting.md#etcd-is-full"
     )]
     Full {
         /// The endpoint that is full.

@@ -1,6 +1,5 @@
 //! Health checks for etcd that report on its version, leader and alarms.
 
-use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use super::client::EtcdConnection;
@@ -11,11 +10,9 @@ use super::generated::StatusResponse;
 use crate::address::is_loopback;
 use crate::error::etcd::CoordinatorError;
 
-/// The earliest etcd version that the tests use. No later 3.5 release has a known bug that affects
-/// rm.
+/// The earliest etcd version that the tests use. Some later releases can serve stale reads, which
+/// cause only a refused write or a reconnection.
 const FIXED: &str = "3.5.16";
-/// The releases of etcd 3.6 that the manual advises against.
-const AVOIDED: RangeInclusive<(u32, u32, u32)> = (3, 6, 0)..=(3, 6, 8);
 /// The timeout for connecting to an endpoint and for each request to it.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// etcd's default database quota in bytes. Versions before 3.6 do not report their quota.
@@ -132,8 +129,7 @@ fn quota_warning(status: &StatusResponse) -> Option<String> {
     (percent >= 80).then(|| {
         format!(
             "etcd's database uses {percent} % of {described}, and at 100 % all servers lose \
-             their membership: start etcd with --auto-compaction-retention=1h, and run \
-             'etcdctl compact' and 'etcdctl defrag' now"
+             their membership: run the commands in docs/operations/troubleshooting.md#etcd-is-full"
         )
     })
 }
@@ -176,11 +172,6 @@ fn of_version(text: &str) -> Vec<String> {
              guarantees: use {FIXED} or later"
         ));
     }
-    if AVOIDED.contains(&version) {
-        warnings.push(format!(
-            "version {text} is not recommended: upgrade to the latest 3.6 release"
-        ));
-    }
 
     warnings
 }
@@ -198,9 +189,7 @@ mod tests {
             ("3.5.1", 2),
             ("3.5.12", 1),
             (FIXED, 0),
-            ("3.6.0", 1),
-            ("3.6.8", 1),
-            ("3.6.9", 0),
+            ("3.6.0", 0),
             ("3.7.0-rc.1", 0),
             ("x", 1),
         ] {
@@ -223,18 +212,7 @@ mod tests {
     #[test]
     fn operations_guide_recommends_the_fixed_versions() {
         let guide = include_str!("../../../../docs/operations/cluster.md");
-        let dotted = |(major, minor, patch): &(u32, u32, u32)| format!("{major}.{minor}.{patch}");
-        let avoided = format!(
-            "Avoid {} to {}",
-            dotted(AVOIDED.start()),
-            dotted(AVOIDED.end())
-        );
-        for wanted in [format!("{FIXED} or a later"), avoided] {
-            assert!(
-                guide.contains(&wanted),
-                "docs/operations/cluster.md lacks: {wanted}"
-            );
-        }
+        assert!(guide.contains(&format!("{FIXED} or a later")));
     }
 
     #[test]
