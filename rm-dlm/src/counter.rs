@@ -69,6 +69,10 @@ impl ResourceType for CounterType {
     fn mode_name(_ask: &Units, _capital: &Units) -> &'static str {
         "count"
     }
+
+    fn describe_amount(_ask: &Units) -> Option<String> {
+        None
+    }
 }
 
 /// The size of a counter in bits. A counter wraps around to zero after its maximum value.

@@ -27,7 +27,7 @@ the oldest requests and suggested actions. Its lists are shortened to fit on
 one screen, except with --json.
 
 A node that holds one lock and waits for another may be running one task or two.
-Use labels to distinguish these cases.
+Only lock transactions and nested 'rmctl lock' commands confirm a deadlock.
 
 Exit status:
   0   success, even if no request is waiting

@@ -174,20 +174,6 @@ pub(crate) fn excerpt(argument: &str) -> String {
     }
 }
 
-/// Formats a lock mode as a phrase that can follow "holds it" or "waits", such as "to read", or "in
-/// PW" for a six-mode lock.
-pub(crate) fn describe_mode(mode: &str) -> String {
-    let mode = escape_text(mode);
-    if mode.chars().next().is_none_or(char::is_uppercase) {
-        format!("in {mode}")
-    } else if mode.contains(' ') && mode.contains(|it: char| it.is_ascii_digit()) {
-        // A custom type without named modes reports its own name and an amount.
-        format!("for {mode}")
-    } else {
-        format!("to {mode}")
-    }
-}
-
 /// Formats a duration for display, using at most two units.
 pub(crate) fn duration(duration: Duration) -> String {
     let seconds = duration.as_secs();

@@ -6,8 +6,10 @@
 use std::time::{Duration, Instant};
 
 use rm_core::inspect::{Answer, Entry, EntryKind, LongWait, Query, Summary, TOP_MAX, TopView};
+use rm_types::PathType;
 
 use super::contact::not_understood;
+use super::keys::is_wait_for;
 use super::pages::Pages;
 use super::servers::{ServerConnection, Servers};
 use crate::io::exit::Failure;
@@ -83,8 +85,11 @@ impl Activity {
             Wanted::Longest { limit } => (limit, None),
             Wanted::EachLock { prefix } => (TOP_MAX, Some(prefix)),
         };
-        let prefix = prefix.to_vec();
-        let mut view = match server.asked.ask(Query::Top { prefix, limit }).await? {
+        let query = Query::Top {
+            prefix: prefix.to_vec(),
+            limit,
+        };
+        let mut view = match server.asked.ask(query).await? {
             Answer::Top(view) => *view,
             Answer::Unknown => return Ok(None),
             _ => return Err(not_understood()),
@@ -100,6 +105,8 @@ impl Activity {
                 escape_text(&server.name)
             ));
         }
+
+        add_waits_at_ancestors(server, prefix, &mut view).await;
         Ok(Some(view))
     }
 
@@ -115,6 +122,30 @@ impl Activity {
         if let Some(first) = self.views.first_mut() {
             first.waits.extend(relay.waits);
             first.omitted = first.omitted.max(relay.omitted);
+        }
+    }
+}
+
+/// Adds the requests that wait at a path above `prefix`.
+async fn add_waits_at_ancestors(server: &mut ServerConnection, prefix: &[u8], view: &mut TopView) {
+    if prefix.is_empty() || prefix.starts_with(PathType::ROOT) {
+        return;
+    }
+
+    // Every ancestor except the root starts with the first segment.
+    let slash = prefix.iter().position(|&byte| byte == b'/');
+    let first_segment = slash.map(|end| &prefix[..end]);
+    for above in first_segment.into_iter().chain([PathType::ROOT]) {
+        let query = Query::Top {
+            prefix: above.to_vec(),
+            limit: TOP_MAX,
+        };
+
+        // The access rules may hide the ancestors.
+        if let Ok(Answer::Top(mut found)) = server.asked.ask(query).await {
+            let is_new = |wait: &LongWait| !wait.key.as_bytes().starts_with(prefix);
+            (found.waits).retain(|wait| is_new(wait) && is_wait_for(prefix, wait));
+            view.waits.extend(found.waits);
         }
     }
 }
@@ -168,7 +199,7 @@ async fn oldest_waits(
             mode: entry.mode,
             label: entry.label,
             age: entry.age,
-            transaction: None,
+            transaction: entry.transaction,
         })
     };
     let is_request = |entry: &Entry| entry.kind == EntryKind::Waits;

@@ -119,7 +119,8 @@ fn table(view: &MembersView, members: &[Member]) -> String {
             readable(&member.name),
             member.reg.to_string(),
             escape_text(&member.address),
-            state(view, member).into(),
+            // In a table, "full" would read as a lack of space.
+            state(view, member).replace("full", "joined"),
             member.weight.to_string(),
         ]
     });

@@ -5,6 +5,7 @@ pub(crate) mod long_wait;
 pub(crate) mod members;
 pub(crate) mod resource;
 pub(crate) mod status;
+pub(crate) mod usage;
 pub(crate) mod why;
 
 /// Formats the ID of a node's process for JSON.

@@ -4,11 +4,13 @@ use std::fmt::Write as _;
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Entry, EntryKind, ResourceView, Summary};
-use rm_node::internal::is_redundant;
+use rm_node::internal::{BEFORE_RESTART, is_redundant};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::io::output::{describe_mode, duration, escape_text, hex, millis, plural, readable};
+use super::usage::{Usage, describe_silence};
+use super::why::graph::is_detailed;
+use crate::io::output::{duration, escape_text, hex, millis, plural, readable};
 
 /// The totals of one resource.
 #[derive(JsonSchema, Serialize)]
@@ -42,7 +44,7 @@ pub(crate) struct ShowLine {
     fence: u64,
     /// The fencing token as a string, because JavaScript and `jq` lose precision above 2^53.
     fence_text: String,
-    /// The holders, the nodes with cached credit, and the waiting requests.
+    /// The holders, the other nodes with cached credit, and the waiting requests.
     entries: Vec<EntryLine>,
     /// The number of unlisted nodes that only cache the resource.
     omitted_caches: u32,
@@ -53,7 +55,7 @@ pub(crate) struct ShowLine {
 /// A holder, a node with cached credit, or a waiting request.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct EntryLine {
-    /// The kind of entry: `holds`, `caches`, `waits` or `silent` (the node is unresponsive).
+    /// The kind of entry: `holds`, `caches`, `waits` or `silent` (the node did not answer).
     kind: &'static str,
     /// The node name.
     node: String,
@@ -65,6 +67,9 @@ pub(crate) struct EntryLine {
     /// The mode, such as `read` or `write`. For cached credit, this is the amount. Empty if
     /// unknown.
     mode: String,
+    /// The amount, such as `3 permits` or `bytes 0..10`. Empty if it is unknown or the type has
+    /// fixed modes.
+    amount: String,
     /// The request's label. Empty if the request has none.
     label: String,
     /// How long the node has held or waited for the resource, in milliseconds.
@@ -104,7 +109,8 @@ pub(crate) fn describe(view: &ResourceView) -> String {
     );
     let entries = view.entries.iter();
     for entry in entries.filter(|entry| !is_redundant(entry, &view.entries)) {
-        write!(text, "\n  {}", describe_entry(entry)).expect("writing to a string cannot fail");
+        let line = describe_entry(view.type_id, entry);
+        write!(text, "\n  {line}").expect("writing to a string cannot fail");
     }
     if view.omitted_caches > 0 {
         let caches = plural(view.omitted_caches, "more node has", "more nodes have");
@@ -116,24 +122,38 @@ pub(crate) fn describe(view: &ResourceView) -> String {
     text
 }
 
-fn describe_entry(entry: &Entry) -> String {
+/// Returns the entries that JSON lists, with their indexes. The loan of a holder is not listed,
+/// because it would look like another node's cache.
+pub(crate) fn listed_entries(view: &ResourceView) -> impl Iterator<Item = (usize, &Entry)> {
+    let entries = view.entries.iter().enumerate();
+    entries.filter(|(_, entry)| entry.kind != EntryKind::Caches || !is_detailed(view, entry))
+}
+
+fn describe_entry(type_id: TypeId, entry: &Entry) -> String {
     let node = match escape_text(&entry.node) {
         empty if empty.is_empty() => "an unnamed node".into(),
+        node if node == BEFORE_RESTART => "a client of the previous server".into(),
         node => node,
     };
     let node = match escape_text(&entry.via) {
         via if via.is_empty() => node,
         via => format!("{node} (via {via})"),
     };
-    let mode = describe_mode(&entry.mode);
+    let usage = Usage {
+        type_id,
+        mode: &entry.mode,
+        amount: &entry.amount,
+    };
     let age = duration(entry.age);
     let mut text = match entry.kind {
-        EntryKind::Holds => format!("{node} holds it {mode}, for {age}"),
+        EntryKind::Holds => format!("{node} {}, for {age}", usage.holds()),
         // The server does not know how long the credit has been cached or how much is in use.
         EntryKind::Caches => format!("{node} has it cached and may be using it"),
-        EntryKind::Silent => format!("{node} may hold it but is not responding"),
-        EntryKind::Waits if entry.mode.is_empty() => format!("{node} waits for it, for {age}"),
-        EntryKind::Waits => format!("{node} waits {mode}, for {age}"),
+        EntryKind::Silent => {
+            let silence = describe_silence(entry.lease_left.is_none());
+            format!("{node} may hold it but {silence}")
+        }
+        EntryKind::Waits => format!("{node} {}, for {age}", usage.waits()),
     };
     if entry.guards > 1 {
         write!(text, ", {} times", entry.guards).expect("writing to a string cannot fail");
@@ -173,7 +193,9 @@ impl From<&ResourceView> for ShowLine {
             known: !view.entries.is_empty() || view.fence > 0,
             fence: view.fence,
             fence_text: view.fence.to_string(),
-            entries: view.entries.iter().map(EntryLine::from).collect(),
+            entries: listed_entries(view)
+                .map(|(_, entry)| entry.into())
+                .collect(),
             omitted_caches: view.omitted_caches,
             omitted: view.omitted,
         }
@@ -193,6 +215,7 @@ impl From<&Entry> for EntryLine {
             incarnation: super::incarnation(entry.boot()),
             via: entry.via.clone(),
             mode: entry.mode.clone(),
+            amount: entry.amount.clone(),
             label: entry.label.clone(),
             age_ms: millis(entry.age),
             fence: entry.fence,

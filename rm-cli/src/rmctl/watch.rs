@@ -51,13 +51,16 @@ struct WatchedNode {
     /// The mode, such as `read` or `write`. For cached credit, this is the amount. Empty if
     /// unknown.
     mode: String,
+    /// The amount, such as `3 permits` or `bytes 0..10`. Empty if it is unknown or the type has
+    /// fixed modes.
+    amount: String,
     /// The request's label. Empty if the request has none.
     label: String,
     /// The holder's fencing token. Null for a waiter or if unknown.
     fence: Option<u64>,
     /// The fencing token as a string, because JavaScript and `jq` lose precision above 2^53.
     fence_text: Option<String>,
-    /// Whether this is a holder whose node is unresponsive.
+    /// Whether this is a holder whose node did not answer.
     silent: bool,
 }
 
@@ -128,6 +131,7 @@ impl WatchedResource {
             } else {
                 String::new()
             },
+            amount: holder.amount.clone(),
             label: holder.label.clone(),
             fence: holder.fence,
             fence_text: holder.fence.map(|fence| fence.to_string()),
@@ -136,6 +140,7 @@ impl WatchedResource {
         let waits = graph.waits.iter().map(|wait| WatchedNode {
             node: wait.node.clone(),
             mode: wait.mode.clone(),
+            amount: wait.amount.clone(),
             label: wait.label.clone(),
             fence: None,
             fence_text: None,

@@ -138,7 +138,7 @@ fn long_queue_hides_no_other_contended_lock() {
 }
 
 #[test]
-fn deadlock_within_an_agent_is_found_through_that_agent() {
+fn cycle_within_an_agent_is_found_through_that_agent() {
     let site = Site::start();
     let agent = &site.agents[0];
     let _holders = [hold(agent, "import", "a"), hold(agent, "export", "b")];
@@ -147,7 +147,7 @@ fn deadlock_within_an_agent_is_found_through_that_agent() {
 
     let why = || stdout(&agent.run(&["why", "a"]));
     wait_until("why names the cycle", || {
-        why().contains("deadlock: import on ")
+        why().contains("unconfirmed cycle: import on ")
     });
     let elsewhere = stdout(&site.server.run(&["why", "a"]));
     assert!(

@@ -10,6 +10,9 @@ use rm_test_support::process::{Running, code, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
 
+mod amounts;
+mod cycles;
+
 fn count(value: &Value) -> usize {
     value.as_array().map_or(0, Vec::len)
 }
@@ -153,7 +156,7 @@ fn unresponsive_holder_does_not_hide_other_holders_below_its_relay() {
 }
 
 #[test]
-fn why_reports_paused_holder_as_unresponsive_not_unreachable() {
+fn why_says_only_that_a_connected_holder_did_not_answer_in_time() {
     let daemon = Daemon::start();
     let holder = daemon.hold(&["x"], "read line");
     holder.signal(Signal::STOP);
@@ -166,61 +169,39 @@ fn why_reports_paused_holder_as_unresponsive_not_unreachable() {
     let text = ok(&daemon.run(&["why", "x"]));
     assert!(text.contains("is busy, stopped or cut off"), "{text}");
     assert!(!text.contains("is unreachable"), "{text}");
+    for text in [text, ok(&daemon.run(&["show", "x"]))] {
+        assert!(
+            text.contains("may hold it but did not answer in time"),
+            "{text}"
+        );
+    }
     holder.signal(Signal::CONT);
 }
 
 #[test]
-fn cycle_over_two_locks_is_reported_as_deadlock() {
+fn show_does_not_list_a_holder_as_a_cache() {
     let daemon = Daemon::start();
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let client = |name: &str| {
-        let builder = Client::builder().endpoint(&daemon.address).name(name);
-        runtime.block_on(builder.connect()).expect("connected")
-    };
-    let (a, b) = (client("a"), client("b"));
-    let x = runtime.block_on(a.rw_lock("x").write_owned().label("move").into_future());
-    let y = runtime.block_on(b.rw_lock("y").write_owned().label("copy").into_future());
-    let _held = (x.expect("free"), y.expect("free"));
-    let _waits = (
-        runtime.spawn(a.rw_lock("y").write_owned().label("move").into_future()),
-        runtime.spawn(b.rw_lock("x").write_owned().label("copy").into_future()),
-    );
-    let told = daemon.until_object(&["--json", "why", "x"], |told| {
-        told["paths"][0]["deadlock"] == true
+    let _holder = daemon.hold(&["x"], "read line");
+    let shown = daemon.until_object(&["--json", "show", "x"], |shown| {
+        let mut entries = shown["entries"].as_array().into_iter().flatten();
+        entries.any(|entry| entry["kind"] == "holds")
     });
-    let links = &told["paths"][0]["links"];
-    assert_eq!(count(links), 2, "{told}");
-    assert_eq!(
-        (&links[0]["node"], &links[0]["waits_for"]),
-        (&"a".into(), &"y".into())
-    );
-    let text = ok(&daemon.run(&["why", "x"]));
-    assert!(
-        text.contains("deadlock: move on a holds x and waits for y"),
-        "{text}"
-    );
-    assert!(
-        text.contains("stop one of the waiters in the cycle"),
-        "{text}"
-    );
+    assert_eq!(count(&shown["entries"]), 1, "{shown}");
+    assert_eq!(shown["omitted_caches"], 0);
 }
 
 #[test]
-fn why_follows_a_holder_that_waits_for_another_lock() {
+fn top_finds_a_request_that_waits_at_a_path_above_the_prefix() {
     let daemon = Daemon::start();
-    let _other = daemon.hold(&["--label", "other", "y"], "read line");
-    // One `rmctl` runs inside another. Their shared label identifies them as one task.
-    let script = format!(
-        "{} lock --label job y -- true",
-        *rm_test_support::cli::RMCTL
-    );
-    let _holder = daemon.hold(&["--label", "job", "x"], &script);
-    let _waits = asks(&daemon, &["--label", "late", "x"]);
-    let told = daemon.until_object(&["--json", "why", "x"], |told| count(&told["paths"]) == 1);
-    assert_eq!(told["paths"][0]["deadlock"], false);
-    assert_eq!(told["paths"][0]["links"][0]["waits_for"], "y");
-    let advice = told["advice"].to_string();
-    assert!(advice.contains("rmctl why y"), "{advice}");
+    let _holder = daemon.hold(&["--type=path", "users"], "read line");
+    let _waits = asks(&daemon, &["--type=path", "users/ann"]);
+    let top = |prefix| ["--json", "top", "--once", "--interval=50ms", prefix];
+    daemon.until_object(&top("users/ann"), |top| {
+        top["contended"][0]["name"] == "users"
+    });
+
+    let other = objects(&daemon.run(&top("users2"))).remove(0);
+    assert_eq!(count(&other["contended"]), 0, "{other}");
 }
 
 #[test]

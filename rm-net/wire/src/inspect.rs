@@ -310,6 +310,8 @@ fn entry_out(entry: &Entry) -> Result<pb::Entry, WireError> {
         wanted_by: orders_out("Entry.wanted_by", &entry.wanted_by)?,
         lease_left_nanos: entry.lease_left.map(message_out::duration),
         converts: entry.converts,
+        amount: message_out::text(&entry.amount),
+        transaction: entry.transaction.as_ref().and_then(message_out::order),
     })
 }
 
@@ -339,6 +341,10 @@ fn entry_in(entry: pb::Entry) -> Result<Entry, WireError> {
         Some(order) => Some(message_in::order("Entry.order", Some(order))?),
         None => None,
     };
+    let transaction = match entry.transaction {
+        Some(order) => Some(message_in::order("Entry.transaction", Some(order))?),
+        None => None,
+    };
     let loan = match entry.loan {
         Some(loan) => Some(message_in::loan("Entry.loan", Some(loan))?),
         None => None,
@@ -361,6 +367,8 @@ fn entry_in(entry: pb::Entry) -> Result<Entry, WireError> {
         wanted_by: orders_in("Entry.wanted_by", entry.wanted_by)?,
         lease_left: lease_left.transpose()?,
         converts: entry.converts,
+        amount: message_in::text("Entry.amount", entry.amount)?,
+        transaction,
     })
 }
 

@@ -13,6 +13,8 @@ use rm_node::internal::{BEFORE_RESTART, is_behind};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::report::usage::Usage;
+
 /// With this many holders and loans in an answer, its omitted entries need not be requests.
 const CROWD: usize = 64;
 /// The modes in which an ancestor covers no path below it.
@@ -76,7 +78,7 @@ pub(crate) enum Possession {
     Cached,
     /// The resource is in use.
     Held,
-    /// The node is unresponsive and may be using the resource.
+    /// The node has not answered the query, and may be using the resource.
     Unknown,
 }
 
@@ -90,7 +92,10 @@ pub(crate) struct GraphHolder {
     pub(crate) boot: Option<Boot>,
     pub(crate) via: String,
     pub(crate) mode: String,
+    pub(crate) amount: String,
     pub(crate) label: String,
+    /// The ordering key of the hold's lock transaction.
+    pub(crate) transaction: Option<Order>,
     pub(crate) age: Duration,
     pub(crate) fence: Option<u64>,
     pub(crate) guards: u32,
@@ -115,6 +120,7 @@ pub(crate) struct GraphWait {
     pub(crate) boot: Option<Boot>,
     pub(crate) via: String,
     pub(crate) mode: String,
+    pub(crate) amount: String,
     pub(crate) label: String,
     pub(crate) age: Duration,
     pub(crate) order: Order,
@@ -136,6 +142,14 @@ impl GraphHolder {
         NodeRef::new(&self.node, self.boot)
     }
 
+    pub(crate) fn usage(&self, type_id: TypeId) -> Usage<'_> {
+        Usage {
+            type_id,
+            mode: &self.mode,
+            amount: &self.amount,
+        }
+    }
+
     fn of(
         position: usize,
         entry: &Entry,
@@ -150,13 +164,25 @@ impl GraphHolder {
             boot: entry.boot(),
             via: entry.via.clone(),
             mode: entry.mode.clone(),
+            amount: entry.amount.clone(),
             label: entry.label.clone(),
+            transaction: entry.transaction,
             age: entry.age,
             fence: entry.fence,
             guards: entry.guards,
             lease_left: entry.lease_left,
             wanted_by,
             asked,
+        }
+    }
+}
+
+impl GraphWait {
+    pub(crate) fn usage(&self, type_id: TypeId) -> Usage<'_> {
+        Usage {
+            type_id,
+            mode: &self.mode,
+            amount: &self.amount,
         }
     }
 }
@@ -183,7 +209,7 @@ impl Graph {
                 continue;
             }
 
-            let asked_for = if has == Possession::Held && entry.wanted_by.is_empty() {
+            let asked_for = if has == Possession::Held && !has_seen_recall(&view, entry) {
                 recalled_through(&view, entry)
             } else {
                 &entry.wanted_by
@@ -216,6 +242,7 @@ impl Graph {
                     boot: entry.boot(),
                     via: entry.via.clone(),
                     mode: entry.mode.clone(),
+                    amount: entry.amount.clone(),
                     label: entry.label.clone(),
                     age: entry.age,
                     order: entry.order?,
@@ -374,7 +401,7 @@ fn is_below(entry: &Entry, debtor: &Entry) -> bool {
 /// Returns `true` if other entries show how the debtor in `cache` uses its credit. Returns `false`
 /// if that credit was recalled, but the recall has not yet reached any of the debtor's own debtors
 /// that cache it. In that case, the debtor itself is the blocker.
-fn is_detailed(view: &ResourceView, cache: &Entry) -> bool {
+pub(crate) fn is_detailed(view: &ResourceView, cache: &Entry) -> bool {
     let tells = |kind| of_kind(view, kind).any(|entry| is_below(entry, cache));
     let is_blocking = |entry: &Entry| !entry.wanted_by.is_empty() || entry.lease_left.is_some();
     let is_relay = |entry: &Entry| {
@@ -384,6 +411,12 @@ fn is_detailed(view: &ResourceView, cache: &Entry) -> bool {
     tells(EntryKind::Holds)
         || tells(EntryKind::Silent)
         || of_kind(view, EntryKind::Caches).any(is_relay)
+}
+
+/// Returns `true` if the node of `holder` reports which of its holds were asked to release.
+fn has_seen_recall(view: &ResourceView, holder: &Entry) -> bool {
+    let is_asked = |hold: &Entry| !hold.wanted_by.is_empty() && hold.owner().is(holder.owner());
+    of_kind(view, EntryKind::Holds).any(is_asked)
 }
 
 /// Returns the requests that caused credit to be recalled from `holder`'s node or from a relay
@@ -396,170 +429,4 @@ fn recalled_through<'a>(view: &'a ResourceView, holder: &Entry) -> &'a [Order] {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
-    use rm_core::id::{Incarnation, NodeId, Stamp};
-
-    use super::*;
-
-    pub(crate) fn order(number: u64) -> Order {
-        Order {
-            class: rm_core::id::Class::New,
-            stamp: Stamp(number),
-            party: Incarnation::default(),
-            seq: number,
-        }
-    }
-
-    pub(crate) fn entry(kind: EntryKind, node: &str, mode: &str, seconds: u64) -> Entry {
-        Entry {
-            age: Duration::from_secs(seconds),
-            ..Entry::new(kind, node.into(), NodeId(0), mode.into())
-        }
-    }
-
-    pub(crate) fn view(name: &str, entries: Vec<Entry>) -> ResourceView {
-        ResourceView {
-            type_id: TypeId(1),
-            type_name: "rw-lock".into(),
-            key: ResourceKey::new(name.as_bytes()).expect("valid name"),
-            entries,
-            omitted: 0,
-            omitted_caches: 0,
-            fence: 7,
-        }
-    }
-
-    /// Returns a view in which `report` is queued behind `resize job 7`, which waits for `nightly`.
-    pub(crate) fn night() -> ResourceView {
-        let holder = Entry {
-            label: "nightly".into(),
-            fence: Some(7),
-            wanted_by: vec![order(1)],
-            ..entry(EntryKind::Holds, "n2", "read", 240)
-        };
-        let writer = Entry {
-            label: "resize job 7".into(),
-            order: Some(order(1)),
-            ..entry(EntryKind::Waits, "web-1", "write", 12)
-        };
-        let reader = Entry {
-            label: "report".into(),
-            order: Some(order(2)),
-            behind: vec![order(1)],
-            ..entry(EntryKind::Waits, "web-2", "read", 3)
-        };
-        let cache = Entry {
-            wanted_by: vec![order(1)],
-            ..entry(EntryKind::Caches, "n2", "1", 0)
-        };
-        view("volumes/42", vec![holder, cache, reader, writer])
-    }
-
-    /// Returns a view in which readers block a queue of writers.
-    pub(crate) fn crowd(readers: usize, writers: usize) -> ResourceView {
-        let reader = |number| Entry {
-            label: format!("nightly backup {number}"),
-            fence: Some(1 << 53),
-            wanted_by: vec![order(1)],
-            ..entry(EntryKind::Holds, "backup-host/40123", "read", 240)
-        };
-        let writer = |number| Entry {
-            label: format!("resize job {number}"),
-            order: Some(order(number)),
-            behind: Vec::from_iter((number > 1).then(|| order(number - 1))),
-            ..entry(EntryKind::Waits, "web-1/40124", "write", 75)
-        };
-        let writers = (1..=writers as u64).map(writer);
-        view(
-            "volumes/42",
-            (0..readers).map(reader).chain(writers).collect(),
-        )
-    }
-
-    #[test]
-    fn chain_leads_from_the_youngest_request_through_the_barrier_to_the_holder() {
-        let graph = Graph::new(night());
-        assert_eq!(graph.chain(1), [1, 0]);
-        assert_eq!(graph.transitive_holders(1), [0]);
-        assert_eq!(graph.waits[0].holders, [0]);
-        assert_eq!(graph.holders.len(), 1, "the debtor is the holder itself");
-        assert_eq!(graph.holders[0].asked, Some(Duration::from_secs(12)));
-        assert!(!graph.has_unexplained_wait());
-    }
-
-    #[test]
-    fn omitted_entries_count_as_requests_only_if_few_nodes_have_loans() {
-        let length = |holders| {
-            let mut view = crowd(holders, ENTRIES_MAX - holders);
-            view.omitted = 1_000;
-            Graph::new(view).queue.to_string()
-        };
-        assert_eq!([1, 200].map(length), ["about 1255", "at least 56"]);
-    }
-
-    #[test]
-    fn request_waits_for_a_holder_that_was_asked_to_release_for_an_older_one() {
-        let mut view = crowd(1, 2);
-        view.entries[0].via = "agent".into();
-        view.entries[2].behind.clear();
-        view.entries.push(Entry {
-            wanted_by: vec![order(2)],
-            ..entry(EntryKind::Caches, "agent", "1", 0)
-        });
-        assert_eq!(Graph::new(view).waits[1].holders, [0]);
-    }
-
-    #[test]
-    fn cached_credit_blocks_only_if_recalled() {
-        let mut asked = entry(EntryKind::Caches, "a", "1", 0);
-        asked.wanted_by = vec![order(1)];
-        let mut waits = entry(EntryKind::Waits, "c", "write", 1);
-        waits.order = Some(order(1));
-        let idle = entry(EntryKind::Caches, "b", "1", 0);
-        let graph = Graph::new(view("x", vec![asked, idle, waits]));
-        assert_eq!((graph.holders.len(), graph.caches), (1, 1));
-        assert_eq!(graph.holders[0].has, Possession::Cached);
-    }
-
-    #[test]
-    fn holder_inherits_the_recalls_of_its_debtor() {
-        let mut cache = entry(EntryKind::Caches, "rack", "1", 0);
-        cache.wanted_by = vec![order(1)];
-        let mut holds = entry(EntryKind::Holds, "low", "write", 9);
-        holds.via = "rack > agent".into();
-        let mut waits = entry(EntryKind::Waits, "c", "write", 1);
-        waits.order = Some(order(1));
-        let graph = Graph::new(view("x", vec![cache, holds, waits]));
-        assert_eq!(graph.waits[0].holders, [0]);
-        assert_eq!(graph.holders[0].node, "low");
-    }
-
-    #[test]
-    fn relay_is_the_blocker_until_the_recall_reaches_a_node_below_it() {
-        let told = |asked: Vec<Order>| {
-            let mut relay = entry(EntryKind::Caches, "rack", "1", 0);
-            relay.wanted_by = vec![order(1)];
-            let mut below = entry(EntryKind::Caches, "low", "1", 0);
-            below.via = "rack".into();
-            below.wanted_by = asked;
-            let mut waits = entry(EntryKind::Waits, "c", "write", 1);
-            waits.order = Some(order(1));
-            let graph = Graph::new(view("x", vec![relay, below, waits]));
-            let nodes = graph.holders.iter().map(|holder| holder.node.clone());
-            nodes.collect::<Vec<_>>()
-        };
-        assert_eq!(told(Vec::new()), ["rack"]);
-        assert_eq!(told(vec![order(1)]), ["low"]);
-    }
-
-    #[test]
-    fn reported_cycle_between_two_requests_is_ignored() {
-        let wait = |number, behind| Entry {
-            order: Some(order(number)),
-            behind: vec![order(behind)],
-            ..entry(EntryKind::Waits, "n", "write", 1)
-        };
-        let graph = Graph::new(view("x", vec![wait(1, 2), wait(2, 1)]));
-        assert_eq!(graph.chain(1), [1, 0]);
-    }
-}
+pub(crate) mod tests;

@@ -97,7 +97,7 @@ fn lay_out(explanation: &Explanation, traced: Option<usize>, lengths: Lengths) -
 
     let holders = graph.holders_by_relevance();
     let shown = holders.iter().take(lengths.holders).copied();
-    lines.extend(shown.flat_map(holder_lines));
+    lines.extend(shown.flat_map(|holder| holder_lines(graph, holder)));
     if let more @ 1.. = holders.len().saturating_sub(lengths.holders) {
         let more = plural(more, "more holder", "more holders");
         lines.push(format!("and {more}, which 'rmctl show' lists"));
@@ -138,7 +138,8 @@ fn lay_out(explanation: &Explanation, traced: Option<usize>, lengths: Lengths) -
 /// Returns the headline and the first holder of a resource.
 fn summarize(explanation: &Explanation) -> Vec<String> {
     let holders = explanation.graph.holders_by_relevance();
-    let holder = holders.first().copied().map(render::summarize_holder);
+    let summarize = |holder| render::summarize_holder(explanation.graph.type_id, holder);
+    let holder = holders.first().copied().map(summarize);
     let holder = holder.or_else(|| render::describe_other_limit(explanation));
     [headline(explanation)].into_iter().chain(holder).collect()
 }
@@ -168,14 +169,17 @@ fn headline(explanation: &Explanation) -> String {
 }
 
 /// Describes a holder in one line, or in two if that line would wrap.
-fn holder_lines(holder: &GraphHolder) -> Vec<String> {
+fn holder_lines(graph: &Graph, holder: &GraphHolder) -> Vec<String> {
     let (whole, details) = (
-        render::describe_holder(holder),
+        render::describe_holder(graph.type_id, holder),
         render::holder_details(holder),
     );
     match whole.width() <= COLUMNS || details.is_empty() {
         true => vec![whole],
-        false => vec![render::summarize_holder(holder), format!("({details})")],
+        false => vec![
+            render::summarize_holder(graph.type_id, holder),
+            format!("({details})"),
+        ],
     }
 }
 
@@ -201,7 +205,10 @@ fn queue_lines(graph: &Graph, shown: usize) -> Vec<String> {
 
     let mut lines = vec![String::new(), "queue, oldest first:".into()];
     for (place, wait) in (1..).zip(graph.waits.iter().take(shown)) {
-        lines.push(format!("{place}. {}", render::describe_wait(wait)));
+        lines.push(format!(
+            "{place}. {}",
+            render::describe_wait(graph.type_id, wait)
+        ));
     }
 
     if let count @ 1.. = graph.queue.count.saturating_sub(shown as u64) {

@@ -17,7 +17,7 @@ pub(crate) mod survey;
 
 use self::explanation::Explanation;
 use self::graph::{Graph, GraphHolder, GraphWait, Possession, Precision};
-use self::paths::Path;
+use self::paths::{Evidence, Path};
 use self::survey::Survey;
 
 /// One line of `why` output.
@@ -60,7 +60,7 @@ pub(crate) struct WhyLine {
 
 #[derive(JsonSchema, Serialize)]
 struct HolderLine {
-    /// The kind of holder: `holds`, `caches` or `silent` (the node is unresponsive).
+    /// The kind of holder: `holds`, `caches` or `silent` (the node did not answer).
     kind: &'static str,
     /// The node name.
     node: String,
@@ -72,6 +72,9 @@ struct HolderLine {
     /// The mode, such as `read` or `write`. For cached credit, this is the amount. Empty if
     /// unknown.
     mode: String,
+    /// The amount, such as `3 permits` or `bytes 0..10`. Empty if it is unknown or the type has
+    /// fixed modes.
+    amount: String,
     /// The request's label. Empty if the request has none.
     label: String,
     /// How long the node has held the resource, in milliseconds.
@@ -106,6 +109,9 @@ struct WaitLine {
     /// The mode, such as `read` or `write`. For cached credit, this is the amount. Empty if
     /// unknown.
     mode: String,
+    /// The amount, such as `3 permits` or `bytes 0..10`. Empty if it is unknown or the type has
+    /// fixed modes.
+    amount: String,
     /// The request's label. Empty if the request has none.
     label: String,
     /// How long the request has been waiting, in milliseconds.
@@ -121,17 +127,15 @@ struct WaitLine {
 
 #[derive(JsonSchema, Serialize)]
 struct PathLine {
-    /// Whether the path is a confirmed deadlock. The last holder in `links` waits for the first,
-    /// and each hold and the request that follows it have the same node and label.
+    /// Whether the path is a cycle in which every link is `confirmed`, and no other holder can end
+    /// a wait.
     deadlock: bool,
-    /// Whether the path is a possible deadlock. The last holder in `links` may be waiting for the
-    /// first, but the request labels do not confirm it.
+    /// Whether the path is a cycle that may be harmless.
     perhaps: bool,
-    /// For a cycle of lock transactions, the index in `links` of the youngest transaction, whose
-    /// request is denied automatically. Null if the path is not a cycle or a request has no
-    /// transaction.
+    /// For a deadlock of lock transactions, the index in `links` of the youngest transaction, whose
+    /// request is denied automatically. Otherwise null.
     youngest: Option<usize>,
-    /// The holders on the path, in order. Each is itself waiting for another resource.
+    /// The holders on the path, in order. Each may itself be waiting.
     links: Vec<LinkLine>,
 }
 
@@ -145,7 +149,10 @@ struct LinkLine {
     holds: String,
     /// The request's label. Empty if the request has none.
     label: String,
-    /// The name of the resource that the holder is waiting for.
+    /// Whether the waiting request belongs to the holder's lock transaction, or runs inside its
+    /// `rmctl lock`. Otherwise, only their nodes or labels match.
+    confirmed: bool,
+    /// The name of the resource that the request is waiting for.
     waits_for: String,
     /// The node that made the waiting request.
     wait_node: String,
@@ -221,6 +228,7 @@ impl From<&GraphHolder> for HolderLine {
             incarnation: incarnation(holder.boot),
             via: holder.via.clone(),
             mode: holder.mode.clone(),
+            amount: holder.amount.clone(),
             label: holder.label.clone(),
             held_ms: millis(holder.age),
             fence: holder.fence,
@@ -240,6 +248,7 @@ impl From<&GraphWait> for WaitLine {
             incarnation: incarnation(wait.boot),
             via: wait.via.clone(),
             mode: wait.mode.clone(),
+            amount: wait.amount.clone(),
             label: wait.label.clone(),
             waited_ms: millis(wait.age),
             converts: wait.converts,
@@ -256,6 +265,7 @@ impl From<&Path> for PathLine {
             incarnation: incarnation(link.boot),
             holds: readable(link.held.as_bytes()),
             label: link.label.clone(),
+            confirmed: link.evidence == Evidence::Confirmed,
             waits_for: readable(link.wait.key.as_bytes()),
             wait_node: link.wait.node.clone(),
             wait_label: link.wait.label.clone(),
@@ -264,7 +274,7 @@ impl From<&Path> for PathLine {
         });
         Self {
             deadlock: path.is_deadlock(),
-            perhaps: path.is_cycle() && !path.is_deadlock(),
+            perhaps: path.is_cycle && !path.is_deadlock(),
             youngest: path.youngest(),
             links: links.collect(),
         }

@@ -1,13 +1,11 @@
 //! Search for wait-for paths across resources. A path starts at a holder that is itself waiting,
 //! and ends at the final blocker or in a cycle.
 //!
-//! To find what a holder is waiting for, the search looks for requests for other resources that
-//! have the holder's node or label. Labels are needed because one task may use two nodes, as with
-//! nested `rmctl lock` commands. One node may also run unrelated tasks, which a server cannot
-//! distinguish. A cycle is therefore confirmed only if the node and a non-empty label match for
-//! every holder on it. The HTTP callers of an agent are separate programs with one node, so only
-//! their labels connect them. The default label of such a caller names its process. It connects
-//! requests only within one agent, and confirms nothing.
+//! A server cannot see tasks, so it needs [`Evidence`] that a holder is waiting. A lock transaction
+//! and nested `rmctl lock` commands provide it. An equal node or label is only a hint, because one
+//! node runs many tasks, and a label often names a host or a kind of work. The HTTP callers of an
+//! agent are separate programs with one node, so only their labels connect them. The default label
+//! of such a caller names its process, and connects requests only within one agent.
 //!
 //! **Limits.** The search queries at most [`NAMES_MAX`] resources, to a depth of [`DEPTH_MAX`], in
 //! at most [`STEPS_MAX`] steps. It reports at most [`PATHS_MAX`] paths.
@@ -15,12 +13,15 @@
 use std::collections::HashMap;
 
 use rm_core::id::{Boot, ResourceKey, TypeId};
-use rm_core::inspect::{LongWait, NodeRef};
+use rm_core::inspect::LongWait;
+use rm_core::resource::ResourceType as _;
 use rm_node::internal::HTTP_CALLERS;
+use rm_types::{ByteRangeType, SemaphoreType};
 
-use super::graph::{Graph, GraphHolder, Possession};
+use super::graph::{Graph, GraphHolder, GraphWait, Possession};
 use crate::io::exit::{Exit, Failure};
 use crate::remote::activity::{Activity, Wanted};
+use crate::remote::nesting::is_inside;
 use crate::remote::servers::Servers;
 
 /// Maximum number of resources to query.
@@ -35,7 +36,16 @@ const PATHS_MAX: usize = 8;
 /// Maximum number of paths to collect. Cycles take priority when the list is truncated.
 const FOUND_MAX: usize = 2 * PATHS_MAX;
 
-/// A holder that is itself waiting for another resource.
+/// The reason to connect a holder with a waiting request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Evidence {
+    /// Their nodes or labels match, but they may belong to independent tasks.
+    Hint,
+    /// The holder cannot finish before the request ends.
+    Confirmed,
+}
+
+/// A holder that may itself be waiting.
 #[derive(Clone, Debug)]
 pub(crate) struct WaitingHolder {
     /// The resource that is held.
@@ -44,56 +54,89 @@ pub(crate) struct WaitingHolder {
     pub(crate) node: String,
     pub(crate) boot: Option<Boot>,
     pub(crate) label: String,
-    /// The holder's waiting request.
+    /// Whether the node has reported the hold.
+    pub(crate) has: Possession,
+    /// The waiting request.
     pub(crate) wait: LongWait,
+    /// The amount of the request. Empty if it is unknown or the type has fixed modes.
+    pub(crate) amount: String,
+    pub(crate) evidence: Evidence,
+    /// Whether the request may be granted although the next holder on the path keeps its hold.
+    has_alternative: bool,
 }
 
 impl WaitingHolder {
-    fn owner(&self) -> NodeRef<'_> {
-        NodeRef::new(&self.node, self.boot)
+    fn new(held: &ResourceKey, holder: &GraphHolder, wait: LongWait, evidence: Evidence) -> Self {
+        Self {
+            held: held.clone(),
+            node: holder.node.clone(),
+            boot: holder.boot,
+            label: holder.label.clone(),
+            has: holder.has,
+            wait,
+            amount: String::new(),
+            evidence,
+            has_alternative: false,
+        }
     }
 
-    /// Returns `true` if the hold and the request have the same node and the same, possibly empty,
-    /// label.
-    pub(crate) fn is_one_task(&self) -> bool {
-        self.owner().is(self.wait.owner()) && self.label == self.wait.label
-    }
+    /// Records the details of the request, and returns the holders that it waits for in `graph`.
+    fn complete(&mut self, graph: &Graph) -> Vec<GraphHolder> {
+        let is_request = |wait: &GraphWait| wait.order == self.wait.order;
+        let Some(place) = graph.waits.iter().position(is_request) else {
+            return Vec::new();
+        };
+        self.amount.clone_from(&graph.waits[place].amount);
 
-    /// Returns `true` if the hold and the request have the same node and the same non-empty label.
-    fn is_confirmed_one_task(&self) -> bool {
-        is_confirmed_same(self.owner(), &self.label, &self.wait)
+        // Any holder of interchangeable units may supply the missing ones.
+        let has_amounts = graph.holders.iter().any(|holder| !holder.amount.is_empty());
+        let is_pool = graph.type_id == SemaphoreType::ID
+            || (has_amounts && graph.type_id != ByteRangeType::ID);
+        self.has_alternative = is_pool && (graph.holders.len() > 1 || graph.omitted > 0);
+
+        let blocking = graph.transitive_holders(place).into_iter();
+        let blocking = blocking.map(|index| graph.holders[index].clone());
+        blocking.filter(may_wait).collect()
     }
 }
 
-fn is_confirmed_same(node: NodeRef<'_>, label: &str, wait: &LongWait) -> bool {
-    node.is(wait.owner()) && names_a_task(&wait.node, label) && label == wait.label
-}
-
-/// Returns `false` for an empty label, and for `PROGRAM (pid N)`, which the HTTP clients use by
-/// default.
+/// Returns `false` for `PROGRAM (pid N)`, which the HTTP clients use as their default label.
 fn names_a_task(node: &str, label: &str) -> bool {
     let suffix = label
         .strip_suffix(')')
         .and_then(|rest| rest.rsplit_once(" (pid "));
     let has_process_id = suffix.is_some_and(|(_, id)| id.parse::<u32>().is_ok());
-    let is_default = has_process_id && node.ends_with(HTTP_CALLERS);
-    !label.is_empty() && !is_default
+    !(has_process_id && node.ends_with(HTTP_CALLERS))
+}
+
+/// Returns the reason to assume that `holder`, a holder of `name`, is waiting for `wait`.
+fn evidence(name: &Name, holder: &GraphHolder, wait: &LongWait) -> Option<Evidence> {
+    let encloses = |boot| is_inside(&wait.node, &holder.node, boot);
+    if holder.boot.is_some_and(encloses) {
+        return Some(match holder.has {
+            Possession::Held => Evidence::Confirmed,
+            Possession::Cached | Possession::Unknown => Evidence::Hint,
+        });
+    }
+
+    // Within one node, such a request is a conversion or belongs to another task.
+    if (wait.type_id, &wait.key) == (name.0, &name.1) {
+        return None;
+    }
+    match holder.transaction.zip(wait.transaction) {
+        Some((held, waiting)) => (held == waiting).then_some(Evidence::Confirmed),
+        None => may_be_one_task(holder, wait).then_some(Evidence::Hint),
+    }
 }
 
 /// Returns `true` if the holder and the request have the same program or the same task's label.
-fn is_same(holder: &GraphHolder, wait: &LongWait) -> bool {
-    let has_same_label = !holder.label.is_empty() && holder.label == wait.label;
-    let by_label = has_same_label && names_a_task(&holder.node, &holder.label);
-    let by_node =
-        holder.owner().is(wait.owner()) && (has_same_label || !holder.node.ends_with(HTTP_CALLERS));
-    by_node || by_label
-}
-
-/// Returns `true` if the holder may have made the request, which closes a cycle. Different
-/// non-empty labels indicate different tasks.
-fn is_closing(holder: &GraphHolder, wait: &LongWait) -> bool {
-    let differs = !holder.label.is_empty() && !wait.label.is_empty() && holder.label != wait.label;
-    is_same(holder, wait) && !differs
+/// Different non-empty labels indicate different tasks.
+fn may_be_one_task(holder: &GraphHolder, wait: &LongWait) -> bool {
+    let is_same_node = holder.owner().is(wait.owner());
+    if holder.label.is_empty() || wait.label.is_empty() {
+        return is_same_node && !holder.node.ends_with(HTTP_CALLERS);
+    }
+    holder.label == wait.label && (is_same_node || names_a_task(&holder.node, &holder.label))
 }
 
 /// Returns `true` if the holder is or may be using the resource. A node that only caches credit
@@ -106,35 +149,30 @@ const fn may_wait(holder: &GraphHolder) -> bool {
 #[derive(Clone, Debug)]
 pub(crate) struct Path {
     pub(crate) links: Vec<WaitingHolder>,
-    /// The holder at the end of the path, if that holder may have made the path's first request.
-    /// The path is then a cycle.
-    pub(crate) closing: Option<GraphHolder>,
+    /// Whether the last request waits for the first holder.
+    pub(crate) is_cycle: bool,
 }
 
 impl Path {
-    /// Returns `true` if the last holder on the path waits for a holder that may be the first one.
-    pub(crate) const fn is_cycle(&self) -> bool {
-        self.closing.is_some()
-    }
-
-    /// Returns the index of the youngest lock transaction in a cycle, whose request is denied
-    /// automatically. Returns `None` if the path is not a cycle or a request has no transaction.
+    /// Returns the index of the youngest lock transaction in a deadlock, whose request is denied
+    /// automatically. Returns `None` if the path is no deadlock or a request has no transaction.
     pub(crate) fn youngest(&self) -> Option<usize> {
-        self.closing.as_ref()?;
         let born = self.links.iter().map(|link| link.wait.transaction);
         let born: Vec<_> = born.collect::<Option<_>>()?;
-        let latest = born.iter().max()?;
+        let latest = born.iter().max().filter(|_| self.is_deadlock())?;
         born.iter().position(|one| one == latest)
     }
 
-    /// Returns `true` if the path is a cycle, and each holder on it has the same node and non-empty
-    /// label as the request that it is assumed to have made.
+    /// Returns `true` if the path is a cycle in which no request can be granted.
     pub(crate) fn is_deadlock(&self) -> bool {
-        let Some((last, first)) = self.closing.as_ref().zip(self.links.first()) else {
-            return false;
-        };
-        is_confirmed_same(last.owner(), &last.label, &first.wait)
-            && self.links.iter().all(WaitingHolder::is_confirmed_one_task)
+        let is_stuck =
+            |link: &WaitingHolder| link.evidence == Evidence::Confirmed && !link.has_alternative;
+        self.is_cycle && self.links.iter().all(is_stuck)
+    }
+
+    /// Returns `true` if every holder on the path is known to wait.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        (self.links.iter()).all(|link| link.evidence == Evidence::Confirmed)
     }
 }
 
@@ -179,8 +217,8 @@ pub(crate) async fn follow(servers: &mut Servers, start: &Graph) -> Result<Vec<P
         search.go_on(&name, &holder, &mut way).await?;
     }
     let mut paths = search.paths;
-    // List cycles first, since they are more informative than the paths that lead into them.
-    paths.sort_by_key(|path| !path.is_cycle());
+    // List facts before hints, and cycles before the paths that lead into them.
+    paths.sort_by_key(|path| (!path.is_deadlock(), !path.is_confirmed(), !path.is_cycle));
     paths.truncate(PATHS_MAX);
     Ok(paths)
 }
@@ -197,60 +235,75 @@ impl PathSearch<'_> {
         if self.steps > STEPS_MAX {
             return Ok(());
         }
-        if let Some(first) = way.iter().position(|link| is_closing(holder, &link.wait)) {
-            if self.paths.len() < FOUND_MAX {
-                self.paths.push(Path {
-                    links: way[first..].to_vec(),
-                    closing: Some(holder.clone()),
-                });
+
+        let waits = self.waits_of(name, holder);
+        for (wait, evidence) in &waits {
+            if let Some(first) = way.iter().position(|link| link.wait.order == wait.order) {
+                let closing = WaitingHolder::new(&name.1, holder, wait.clone(), *evidence);
+                self.close(&way[first..], closing);
+                return Ok(());
             }
-            return Ok(());
         }
-        let is_elsewhere = |wait: &&LongWait| {
-            is_same(holder, wait) && (wait.type_id, &wait.key) != (name.0, &name.1)
-        };
-        // Tasks with different labels close no cycle, but can lead back to the same request.
-        let is_new = |wait: &&LongWait| way.iter().all(|link| link.wait.order != wait.order);
-        let waits = self.waits.iter().filter(is_elsewhere).filter(is_new);
-        let mut waits: Vec<_> = waits.cloned().collect();
-        // Follow requests with the holder's label first.
-        waits.sort_by_key(|wait| wait.label != holder.label);
+
         let is_deep = way.len() >= DEPTH_MAX;
         if (waits.is_empty() || is_deep) && !way.is_empty() {
             self.end(way);
         }
-        for wait in waits {
+        for (wait, evidence) in waits {
             if self.paths.len() >= FOUND_MAX || self.steps >= STEPS_MAX || is_deep {
                 break;
             }
+
             let next = (wait.type_id, wait.key.clone());
-            let order = wait.order;
-            way.push(WaitingHolder {
-                held: name.1.clone(),
-                node: holder.node.clone(),
-                boot: holder.boot,
-                label: holder.label.clone(),
-                wait,
-            });
+            let mut link = WaitingHolder::new(&name.1, holder, wait, evidence);
             let graph = self.graph(&next).await?;
-            let before = graph.map_or_else(Vec::new, |graph| {
-                let place = graph.waits.iter().position(|wait| wait.order == order);
-                let holders = place.map_or_else(Vec::new, |place| graph.transitive_holders(place));
-                holders
-                    .into_iter()
-                    .map(|index| graph.holders[index].clone())
-                    .filter(may_wait)
-                    .collect()
-            });
-            if before.is_empty() {
+            let blocking = graph.map_or_else(Vec::new, |graph| link.complete(graph));
+            way.push(link);
+
+            if blocking.is_empty() {
                 self.end(way);
             }
-            for holder in before {
+            for holder in blocking {
                 Box::pin(self.go_on(&next, &holder, way)).await?;
             }
             way.pop();
         }
         Ok(())
+    }
+
+    /// Returns the requests that a holder of `name` may be waiting for, the most likely first.
+    fn waits_of(&self, name: &Name, holder: &GraphHolder) -> Vec<(LongWait, Evidence)> {
+        let with_evidence = |wait: &LongWait| {
+            let evidence = evidence(name, holder, wait)?;
+            Some((wait.clone(), evidence))
+        };
+        let mut waits = Vec::from_iter(self.waits.iter().filter_map(with_evidence));
+
+        let is_confirmed = |(_, evidence): &(LongWait, Evidence)| *evidence == Evidence::Confirmed;
+        if waits.iter().any(is_confirmed) {
+            waits.retain(is_confirmed);
+        }
+        waits.sort_by_key(|(wait, _)| wait.label != holder.label);
+        waits
+    }
+
+    /// Records a cycle. The path may have entered it through another holder than `closing`, which
+    /// is the holder that the last request waits for.
+    fn close(&mut self, way: &[WaitingHolder], closing: WaitingHolder) {
+        if self.paths.len() >= FOUND_MAX {
+            return;
+        }
+
+        let mut links = way.to_vec();
+        links[0] = WaitingHolder {
+            amount: way[0].amount.clone(),
+            has_alternative: way[0].has_alternative,
+            ..closing
+        };
+        self.paths.push(Path {
+            links,
+            is_cycle: true,
+        });
     }
 
     /// Records a path that cannot be followed further. At most `PATHS_MAX` such paths are kept, so
@@ -261,7 +314,7 @@ impl PathSearch<'_> {
         }
         self.paths.push(Path {
             links: way.to_vec(),
-            closing: None,
+            is_cycle: false,
         });
     }
 
@@ -281,7 +334,7 @@ impl PathSearch<'_> {
 mod tests {
     use rm_core::inspect::EntryKind;
 
-    use super::super::graph::tests::{entry, order, view};
+    use super::super::graph::tests::{crowd, entry, order, view};
     use super::*;
 
     fn holder(node: &str, label: &str) -> GraphHolder {
@@ -306,23 +359,34 @@ mod tests {
         }
     }
 
-    fn cycle(link: [(&str, &str); 2], closing: (&str, &str)) -> Path {
-        let [(node, label), (wait_node, wait_label)] = link;
+    fn name(key: &str) -> Name {
+        let key = ResourceKey::new(key.as_bytes()).expect("valid name");
+        (TypeId(1), key)
+    }
+
+    /// Returns the evidence that a holder of `y` waits for `x`.
+    fn between(holder: &GraphHolder, wait: &LongWait) -> Option<Evidence> {
+        evidence(&name("y"), holder, wait)
+    }
+
+    /// Returns a cycle of the lock transactions with these ordering keys.
+    fn cycle(transactions: &[u64]) -> Path {
+        let link = |&born: &u64| {
+            let wait = LongWait {
+                transaction: Some(order(born)),
+                ..wait("n", "")
+            };
+            WaitingHolder::new(&name("y").1, &holder("n", ""), wait, Evidence::Confirmed)
+        };
         Path {
-            links: vec![WaitingHolder {
-                held: ResourceKey::new(b"y").expect("valid name"),
-                node: node.into(),
-                boot: None,
-                label: label.into(),
-                wait: wait(wait_node, wait_label),
-            }],
-            closing: Some(holder(closing.0, closing.1)),
+            links: transactions.iter().map(link).collect(),
+            is_cycle: true,
         }
     }
 
     #[tokio::test]
     async fn search_of_a_dense_graph_terminates_and_reports_paths() {
-        // All labels differ, so no cycle ever closes.
+        // Each holder may be waiting for every other resource.
         let mut servers = Servers::none();
         let name = |number: u64| {
             let key = ResourceKey::new(&number.to_le_bytes()).expect("valid name");
@@ -330,7 +394,6 @@ mod tests {
         };
         let graph = |number: u64| {
             let mut holds = entry(EntryKind::Holds, "n", "write", 1);
-            holds.label = format!("holds {number}");
             holds.wanted_by = vec![order(number)];
             let mut waits = entry(EntryKind::Waits, "n", "write", 1);
             waits.order = Some(order(number));
@@ -352,61 +415,63 @@ mod tests {
             steps: 0,
         };
         let mut way = Vec::new();
-        let first = holder("n", "holds 0");
+        let first = holder("n", "");
         search
             .go_on(&name(0), &first, &mut way)
             .await
             .expect("no server is queried");
         assert!(search.steps <= STEPS_MAX + 1, "{}", search.steps);
-        assert_eq!(search.paths[0].links.len(), DEPTH_MAX);
-        assert!(!search.paths[0].is_cycle());
+        assert_eq!(search.paths.len(), FOUND_MAX);
+        assert!(!search.paths.iter().any(Path::is_deadlock));
     }
 
     #[test]
-    fn different_labels_on_one_node_do_not_close_a_cycle() {
-        assert!(!is_closing(&holder("n", "a"), &wait("n", "b")));
-        assert!(is_closing(&holder("n", "a"), &wait("n", "a")));
-        assert!(is_closing(&holder("n", ""), &wait("n", "b")));
-        assert!(is_closing(&holder("m", "a"), &wait("n", "a")));
+    fn nodes_and_labels_are_at_most_a_hint() {
+        let (hint, default) = (Some(Evidence::Hint), "billing (pid 1)");
+        for (held, waiting, expected) in [
+            (("n", "a"), ("n", "a"), hint),
+            (("n", "a"), ("n", "b"), None),
+            (("n", ""), ("n", "b"), hint),
+            (("m", "a"), ("n", "a"), hint),
+            (("m", ""), ("n", ""), None),
+            (("a/http", "x"), ("a/http", "x"), hint),
+            (("a/http", "x"), ("a/http", "y"), None),
+            (("a/http", ""), ("a/http", ""), None),
+            (("a/http", default), ("a/http", default), hint),
+            (("a/http", default), ("b/http", default), None),
+        ] {
+            let found = between(&holder(held.0, held.1), &wait(waiting.0, waiting.1));
+            assert_eq!(found, expected, "{held:?} and {waiting:?}");
+        }
     }
 
     #[test]
-    fn http_callers_of_one_agent_are_connected_only_by_labels() {
-        assert!(!is_same(&holder("a/http", "x"), &wait("a/http", "y")));
-        assert!(!is_same(&holder("a/http", ""), &wait("a/http", "")));
-        assert!(is_same(&holder("a/http", "x"), &wait("a/http", "x")));
+    fn transactions_override_labels() {
+        let (mut holder, mut wait) = (holder("n", "a"), wait("n", "a"));
+        (holder.transaction, wait.transaction) = (Some(order(1)), Some(order(2)));
+        assert_eq!(between(&holder, &wait), None);
+
+        (wait.label, wait.transaction) = ("b".into(), holder.transaction);
+        assert_eq!(between(&holder, &wait), Some(Evidence::Confirmed));
     }
 
     #[test]
-    fn default_label_of_an_http_caller_names_a_process_and_not_a_task() {
-        let label = "billing (pid 1)";
-        assert!(is_same(&holder("a/http", label), &wait("a/http", label)));
-        assert!(!is_same(&holder("a/http", label), &wait("b/http", label)));
-
-        let caller = ("a/http", label);
-        assert!(!cycle([caller, caller], caller).is_deadlock());
-    }
-
-    #[test]
-    fn youngest_is_the_latest_transaction_and_requires_all_transactions() {
-        let mut path = cycle([("n", "a"), ("n", "a")], ("n", "a"));
-        path.links.push(path.links[0].clone());
-        assert_eq!(path.youngest(), None, "the requests have no transactions");
-        path.links[0].wait.transaction = Some(order(7));
+    fn youngest_is_the_latest_transaction_of_a_deadlock() {
+        let mut path = cycle(&[3, 7]);
+        assert_eq!(path.youngest(), Some(1));
+        path.links[0].evidence = Evidence::Hint;
         assert_eq!(path.youngest(), None);
-        path.links[1].wait.transaction = Some(order(3));
-        assert_eq!(path.youngest(), Some(0));
-        path.closing = None;
-        assert_eq!(path.youngest(), None, "not a cycle");
     }
 
     #[test]
-    fn cycle_is_a_deadlock_only_if_all_labels_match() {
-        let same = [("n", "a"), ("n", "a")];
-        assert!(cycle(same, ("n", "a")).is_deadlock());
-        assert!(!cycle(same, ("n", "")).is_deadlock());
-        assert!(!cycle(same, ("m", "a")).is_deadlock());
-        assert!(!cycle([("n", ""), ("n", "")], ("n", "")).is_deadlock());
-        assert!(!cycle([("n", "b"), ("n", "a")], ("n", "a")).is_deadlock());
+    fn cycle_through_one_of_several_permit_holders_is_no_deadlock() {
+        let is_deadlock = |holders| {
+            let mut semaphore = Graph::new(crowd(holders, 1));
+            semaphore.type_id = SemaphoreType::ID;
+            let mut path = cycle(&[3, 7]);
+            path.links[0].complete(&semaphore);
+            path.is_deadlock()
+        };
+        assert_eq!([1, 2].map(is_deadlock), [true, false]);
     }
 }

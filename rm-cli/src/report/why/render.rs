@@ -2,18 +2,19 @@
 
 use std::fmt::Write as _;
 
+use rm_core::id::TypeId;
+use rm_core::inspect::NodeRef;
 use rm_core::resource::ResourceType as _;
-use rm_node::internal::BEFORE_RESTART;
-use rm_rwlock::RwLockType;
+use rm_node::internal::{BEFORE_RESTART, HTTP_CALLERS};
+use rm_rwlock::{LockMode, RwLockType};
 use rm_types::SemaphoreType;
 
 use super::explanation::Explanation;
 use super::graph::{Graph, GraphHolder, GraphWait, Possession, QueueLength};
-use super::paths::{Path, WaitingHolder};
+use super::paths::{Evidence, Path, WaitingHolder};
 use super::survey::Surveyed;
-use crate::io::output::{
-    describe_doubt, describe_mode, duration, escape_text, is_invisible, plural, readable,
-};
+use crate::io::output::{describe_doubt, duration, escape_text, is_invisible, plural, readable};
+use crate::report::usage::{Usage, describe_silence};
 
 /// Maximum number of holders that a sentence or the advice names.
 pub(super) const NAMED_MAX: usize = 3;
@@ -31,15 +32,18 @@ fn who(node: &str, via: &str, label: &str) -> String {
     text
 }
 
-fn of_holder(holder: &GraphHolder) -> String {
+/// Names a holder.
+pub(crate) fn of_holder(holder: &GraphHolder) -> String {
     // The label of unclaimed credit names the clients that may have it.
-    if holder.node == BEFORE_RESTART && !holder.label.is_empty() {
-        return format!("{} (of the previous server)", escape_text(&holder.label));
+    match (&*holder.node, &*holder.label) {
+        (BEFORE_RESTART, "") => "a client of the previous server".into(),
+        (BEFORE_RESTART, names) => format!("{} (of the previous server)", escape_text(names)),
+        (node, label) => who(node, &holder.via, label),
     }
-    who(&holder.node, &holder.via, &holder.label)
 }
 
-fn of_wait(wait: &GraphWait) -> String {
+/// Names a waiting request.
+pub(crate) fn of_wait(wait: &GraphWait) -> String {
     who(&wait.node, &wait.via, &wait.label)
 }
 
@@ -52,13 +56,13 @@ pub(crate) fn name_holder(holder: &GraphHolder) -> String {
     match holder.has {
         Possession::Held => name,
         Possession::Cached => format!("(cached) {name}"),
-        Possession::Unknown => format!("(not responding) {name}"),
+        Possession::Unknown => format!("(no answer) {name}"),
     }
 }
 
 /// Describes a holder in one line.
-pub(super) fn describe_holder(holder: &GraphHolder) -> String {
-    let (summary, details) = (summarize_holder(holder), holder_details(holder));
+pub(super) fn describe_holder(type_id: TypeId, holder: &GraphHolder) -> String {
+    let (summary, details) = (summarize_holder(type_id, holder), holder_details(holder));
     match (details.is_empty(), holder.fence) {
         (true, _) => summary,
         (false, Some(_)) => format!("{summary}, {details}"),
@@ -67,15 +71,19 @@ pub(super) fn describe_holder(holder: &GraphHolder) -> String {
 }
 
 /// Says who holds a resource, and since when.
-pub(super) fn summarize_holder(holder: &GraphHolder) -> String {
-    let name = of_holder(holder);
+pub(super) fn summarize_holder(type_id: TypeId, holder: &GraphHolder) -> String {
+    format!("{} {}", of_holder(holder), holder_state(type_id, holder))
+}
+
+/// Returns the part of a holder's description that follows its name.
+pub(crate) fn holder_state(type_id: TypeId, holder: &GraphHolder) -> String {
     let mut text = match holder.has {
         Possession::Held => {
-            let mode = describe_mode(&holder.mode);
-            format!("{name} holds it {mode}, for {}", duration(holder.age))
+            let holds = holder.usage(type_id).holds();
+            format!("{holds}, for {}", duration(holder.age))
         }
-        Possession::Cached => format!("{name} has it cached and may be using it"),
-        Possession::Unknown => format!("{name} may hold it but is not responding"),
+        Possession::Cached => "has it cached and may be using it".into(),
+        Possession::Unknown => format!("may hold it but {}", silence_of(holder)),
     };
     if holder.guards > 1 {
         let _ = write!(text, ", {} times", holder.guards);
@@ -92,19 +100,21 @@ pub(super) fn holder_details(holder: &GraphHolder) -> String {
 }
 
 /// Describes a waiting request in one line.
-pub(super) fn describe_wait(wait: &GraphWait) -> String {
-    let name = of_wait(wait);
-    let age = duration(wait.age);
-    let mode = describe_mode(&wait.mode);
-    match (wait.mode.is_empty(), wait.converts) {
-        (true, false) => format!("{name} has been waiting for {age}"),
-        (false, false) => format!("{name} waits {mode}, for {age}"),
-        (true, true) => format!("{name} waits to convert its hold, for {age}"),
-        (false, true) => format!(
-            "{name} waits to convert to {}, for {age}",
-            escape_text(&wait.mode)
-        ),
-    }
+pub(super) fn describe_wait(type_id: TypeId, wait: &GraphWait) -> String {
+    format!("{} {}", of_wait(wait), wait_state(type_id, wait))
+}
+
+/// Returns the part of a request's description that follows its name.
+pub(crate) fn wait_state(type_id: TypeId, wait: &GraphWait) -> String {
+    let waits = match wait.converts {
+        true => wait.usage(type_id).converts(),
+        false => wait.usage(type_id).waits(),
+    };
+    format!("{waits}, for {}", duration(wait.age))
+}
+
+const fn silence_of(holder: &GraphHolder) -> &'static str {
+    describe_silence(holder.lease_left.is_none())
 }
 
 /// Returns a sentence that traces one request to the holders that block it.
@@ -114,14 +124,15 @@ pub(crate) fn describe_chain(graph: &Graph, from: usize) -> String {
     let mut text = format!(
         "{} ({}, for {})",
         of_wait(first),
-        escape_text(&first.mode),
+        first.usage(graph.type_id).brief(),
         duration(first.age)
     );
     let verb = match chain[1..] {
         [] => " waits",
         [older] => {
             let wait = &graph.waits[older];
-            let (name, mode, age) = (of_wait(wait), escape_text(&wait.mode), duration(wait.age));
+            let (name, age) = (of_wait(wait), duration(wait.age));
+            let mode = wait.usage(graph.type_id).brief();
             let _ = write!(
                 text,
                 " waits behind {name} ({mode}, for {age}, asked first)"
@@ -145,11 +156,11 @@ pub(crate) fn describe_chain(graph: &Graph, from: usize) -> String {
             match holder.has {
                 Possession::Held => format!(
                     "{name} ({}, held for {})",
-                    escape_text(&holder.mode),
+                    holder.usage(graph.type_id).brief(),
                     duration(holder.age)
                 ),
                 Possession::Cached => format!("{name}, which has it cached"),
-                Possession::Unknown => format!("{name}, which is not responding"),
+                Possession::Unknown => format!("{name}, which {}", silence_of(holder)),
             }
         })
         .collect();
@@ -170,27 +181,41 @@ pub(crate) fn describe_chain(graph: &Graph, from: usize) -> String {
 
 /// Returns the name of a cycle, or `None` if the path is not a cycle.
 pub(super) fn name_cycle(path: &Path) -> Option<&'static str> {
-    path.is_cycle().then(|| match path.is_deadlock() {
+    path.is_cycle.then(|| match path.is_deadlock() {
         true => "deadlock",
-        false => "possible deadlock",
+        false => "unconfirmed cycle",
     })
 }
 
-/// Describes a holder that waits for another resource.
+/// Describes a holder and a request that it may be waiting for.
 pub(super) fn describe_link(link: &WaitingHolder) -> String {
-    let mut text = format!(
-        "{} holds {} and waits for {} ({}, for {})",
-        who(&link.node, "", &link.label),
+    let WaitingHolder { wait, .. } = link;
+    let holder = who(&link.node, "", &link.label);
+    let holds = match link.has {
+        Possession::Held => "holds",
+        Possession::Cached | Possession::Unknown => "may hold",
+    };
+    let usage = Usage {
+        type_id: wait.type_id,
+        mode: &wait.mode,
+        amount: &link.amount,
+    };
+
+    let (held, wanted) = (
         readable(link.held.as_bytes()),
-        readable(link.wait.key.as_bytes()),
-        escape_text(&link.wait.mode),
-        duration(link.wait.age)
+        readable(wait.key.as_bytes()),
     );
-    if !link.is_one_task() {
-        let waits = who(&link.wait.node, "", &link.wait.label);
-        let _ = write!(text, ", as {waits}, which may be a different task");
+    let request = format!("{wanted} ({}, for {})", usage.brief(), duration(wait.age));
+    let waiter = who(&wait.node, "", &wait.label);
+    match link.evidence {
+        Evidence::Confirmed => format!("{holder} {holds} {held} and waits for {request}"),
+        Evidence::Hint if waiter == holder => {
+            format!("{holder} {holds} {held}; the same or another task there waits for {request}")
+        }
+        Evidence::Hint => format!(
+            "{holder} {holds} {held}; {waiter}, which may be another task, waits for {request}"
+        ),
     }
-    text
 }
 
 /// Describes a wait-for path across resources in one line.
@@ -201,7 +226,7 @@ pub(crate) fn describe_path(path: &Path) -> String {
         return links;
     };
 
-    let mut text = format!("{cycle}: {links}. Each waits for the next, and the last for the first");
+    let mut text = format!("{cycle}: {links}");
     if let Some(youngest) = path.youngest() {
         let wait = &path.links[youngest].wait;
         let _ = write!(
@@ -217,10 +242,10 @@ pub(crate) fn describe_path(path: &Path) -> String {
 pub(crate) fn held_by(graph: &Graph) -> Option<String> {
     match graph.holders_by_relevance()[..] {
         [] => None,
-        [one] => Some(describe_holder(one)),
+        [one] => Some(describe_holder(graph.type_id, one)),
         [one, ref others @ ..] => Some(format!(
             "{}, and {}",
-            describe_holder(one),
+            describe_holder(graph.type_id, one),
             plural(others.len(), "other", "others")
         )),
     }
@@ -236,7 +261,11 @@ pub(crate) fn conflict(mut graph: Graph, compatible: &[String]) -> Option<String
         .waits
         .iter()
         .find(|it| !compatible.contains(&it.mode))?;
-    Some(format!("{}; {}", held_by(&graph)?, describe_wait(rival)))
+    Some(format!(
+        "{}; {}",
+        held_by(&graph)?,
+        describe_wait(graph.type_id, rival)
+    ))
 }
 
 /// Describes the holders and the waiters in one line.
@@ -247,7 +276,8 @@ pub(crate) fn describe_contention(resource: &Surveyed) -> String {
         count: graph.queue.count.saturating_sub(1),
         ..graph.queue
     };
-    let _ = match graph.waits.first().map(describe_wait) {
+    let oldest = graph.waits.first();
+    let _ = match oldest.map(|wait| describe_wait(graph.type_id, wait)) {
         None => write!(text, "; no waiters"),
         Some(only) if others.count == 0 => write!(text, "; {only}"),
         Some(first) => write!(text, "; {first}, with {others} more queued behind it"),
@@ -279,12 +309,20 @@ pub(super) fn advice(explanation: &Explanation, named: usize) -> Vec<String> {
         return Vec::new();
     }
 
-    let mut lines = advice_on_paths(paths);
+    // Advice that rests on a hint follows the advice on the holders.
+    let (confirmed, hinted): (Vec<_>, Vec<_>) = paths
+        .iter()
+        .partition(|path| path.is_deadlock() || (path.is_confirmed() && !path.is_cycle));
+    let mut lines = advice_on_paths(&confirmed);
     let mut blocking = graph.holders_by_relevance();
     blocking.retain(|holder| !holder.wanted_by.is_empty());
     // A holder in a deadlock never finishes.
     if !paths.iter().any(Path::is_deadlock) {
         lines.extend(blocking.iter().take(named).copied().map(advice_on_holder));
+        lines.extend(advice_on_nested_read(graph, &blocking));
+    }
+    if confirmed.is_empty() {
+        lines.extend(advice_on_paths(&hinted));
     }
 
     if let Some(relay) = &explanation.unasked_relay {
@@ -322,7 +360,7 @@ pub(super) fn advice(explanation: &Explanation, named: usize) -> Vec<String> {
     lines
 }
 
-fn advice_on_paths(paths: &[Path]) -> Vec<String> {
+fn advice_on_paths(paths: &[&Path]) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some((path, youngest)) = paths.iter().find_map(|path| Some((path, path.youngest()?))) {
         let wait = &path.links[youngest].wait;
@@ -331,25 +369,46 @@ fn advice_on_paths(paths: &[Path]) -> Vec<String> {
              automatically, usually within 30 s",
             who(&wait.node, "", &wait.label)
         ));
-    } else if paths.iter().any(Path::is_cycle) {
-        lines.push(
-            "use a lock transaction for each of these requests, so that the youngest is \
-             denied automatically"
-                .into(),
-        );
+    } else if paths.iter().any(|path| path.is_deadlock()) {
         lines.push(
             "stop one of the waiters in the cycle, and acquire locks in the same order \
-         everywhere ('rmctl lock a b', 'lock_all')"
+             everywhere ('rmctl lock a b', 'lock_all')"
+                .into(),
+        );
+    } else if paths.iter().any(|path| path.is_cycle) {
+        lines.push(
+            "the cycle is harmless if one of its holders can finish; if a task holds one lock \
+             while it requests another, use a lock transaction or 'lock_all'"
                 .into(),
         );
     }
-    if let Some(path) = paths.iter().find(|path| !path.is_cycle())
+
+    if let Some(path) = paths.iter().find(|path| !path.is_cycle)
         && let Some(last) = path.links.last()
     {
         let next = shell_word(last.wait.key.as_bytes());
         lines.push(format!("inspect the next lock: rmctl why {next}"));
     }
     lines
+}
+
+/// Returns advice if a node waits to read a lock that it already reads. If one task has made both
+/// requests, it never finishes.
+fn advice_on_nested_read(graph: &Graph, blocking: &[&GraphHolder]) -> Option<String> {
+    let read = LockMode::Read.name();
+    let reads_again = |holder: &&&GraphHolder| {
+        let is_second_read = |wait: &GraphWait| {
+            wait.mode == read && holder.owner().is(NodeRef::new(&wait.node, wait.boot))
+        };
+        let is_program = !holder.node.ends_with(HTTP_CALLERS);
+        holder.mode == read && is_program && graph.waits.iter().any(is_second_read)
+    };
+
+    let holder = blocking.iter().find(reads_again)?;
+    (graph.type_id == RwLockType::ID).then(|| {
+        let node = escape_text(&holder.node);
+        format!("if one task on {node} reads twice, it waits forever: use 'read_recursive'")
+    })
 }
 
 fn advice_on_holder(holder: &GraphHolder) -> String {
@@ -364,8 +423,8 @@ fn advice_on_holder(holder: &GraphHolder) -> String {
             format!("check again shortly: {who} was asked to return the lock")
         }
         (Possession::Unknown, None) => format!(
-            "check whether {who} is busy, stopped or cut off: it is connected but not \
-             responding; if it is dead, it loses the lock when its lease expires"
+            "check again: {who} is connected but did not answer in time; if that lasts, it is \
+             busy, stopped or cut off, and loses the lock if its lease expires"
         ),
     }
 }
@@ -378,11 +437,17 @@ pub(crate) fn shell_word(name: &[u8]) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "/._-:@%+=,".contains(c);
     match std::str::from_utf8(name) {
         Ok(text) if !text.is_empty() && text.chars().all(is_plain) => format!("{dashes}{text}"),
-        Ok(text) if !text.chars().any(is_invisible) => {
+        Ok(text) if !text.chars().any(needs_escape) => {
             format!("{dashes}'{}'", text.replace('\'', r"'\''"))
         }
         _ => format!("{dashes}$'{}'", shell_escapes(name)),
     }
+}
+
+/// Returns `true` if `character` may not survive copying. For example, a browser can copy a
+/// no-break space as a space.
+const fn needs_escape(character: char) -> bool {
+    is_invisible(character) || (character.is_whitespace() && character != ' ')
 }
 
 /// Escapes `name` for use inside `$'...'`.
@@ -395,7 +460,7 @@ fn shell_escapes(name: &[u8]) -> String {
         for character in chunk.valid().chars() {
             match character {
                 '\'' | '\\' => text.extend(['\\', character]),
-                _ if is_invisible(character) => {
+                _ if needs_escape(character) => {
                     text.extend(character.to_string().as_bytes().iter().map(octal));
                 }
                 _ => text.push(character),
@@ -437,9 +502,24 @@ mod tests {
     }
 
     #[test]
+    fn node_that_holds_and_waits_to_read_is_told_of_recursive_reads() {
+        let mut view = night();
+        let mentions = |view| {
+            advice(&busy(view), NAMED_MAX)
+                .concat()
+                .contains("read_recursive")
+        };
+        assert!(!mentions(view.clone()));
+
+        view.entries[2].node = "n2".into();
+        assert!(mentions(view));
+    }
+
+    #[test]
     fn name_is_shell_quoted_when_needed() {
         assert_eq!(shell_word(b"volumes/42"), "volumes/42");
         assert_eq!(shell_word(b"it's 7"), r"'it'\''s 7'");
+        assert_eq!(shell_word("a\u{a0}b".as_bytes()), r"$'a\302\240b'");
         assert_eq!(shell_word(b"-rf"), "-- -rf");
         assert_eq!(shell_word(b"- x"), "-- '- x'");
         assert_eq!(shell_word(br"a\xff"), r"'a\xff'");

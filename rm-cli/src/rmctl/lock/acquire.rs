@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use rm_core::error::LostReason;
-use rm_core::id::{ResourceKey, TypeId};
+use rm_core::id::{Boot, ResourceKey, TypeId};
 use rm_core::message::BlockerKind;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Domain, Holder};
@@ -43,6 +43,8 @@ pub(crate) struct Taken {
     domain: Option<Domain>,
     /// The addresses of the lock service.
     issuer: Vec<String>,
+    /// The incarnation of the client. `None` for file locks.
+    boot: Option<Boot>,
 }
 
 #[derive(Debug)]
@@ -146,6 +148,7 @@ async fn take_once(
         guards,
         domain,
         issuer,
+        boot: None,
     }
     .issued_by(endpoints, client);
     // An earlier lock can be lost during the wait for a later one.
@@ -332,6 +335,7 @@ impl From<files::FileNames> for Taken {
             guards: Guards::Files(guards),
             domain: None,
             issuer: Vec::new(),
+            boot: None,
         }
     }
 }
@@ -342,6 +346,7 @@ impl From<Working> for Taken {
             guards: Guards::Operation(Box::new(working)),
             domain: None,
             issuer: Vec::new(),
+            boot: None,
         }
     }
 }
@@ -350,6 +355,7 @@ impl Taken {
     /// Records that the locks come from the lock service at `endpoints`.
     pub(crate) fn issued_by(mut self, endpoints: &[String], client: &Client) -> Self {
         self.issuer = environment::portable_addresses(endpoints);
+        self.boot = Some(client.boot());
         // Record the other cluster members too, because the locks can outlive the members at
         // `endpoints`.
         let cluster = client
@@ -367,6 +373,11 @@ impl Taken {
     /// Returns the addresses of the lock service, if they were recorded.
     pub(crate) fn issuer(&self) -> &[String] {
         &self.issuer
+    }
+
+    /// Returns the incarnation of the client that holds the locks, if it was recorded.
+    pub(crate) const fn boot(&self) -> Option<Boot> {
+        self.boot
     }
 
     /// Returns the resource type of the locks.

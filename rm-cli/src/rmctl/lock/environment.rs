@@ -28,8 +28,8 @@ use crate::args::{describe_type, parse_type};
 use crate::io::escape::{escape, unescape};
 use crate::io::exit::{Exit, Failure};
 use crate::remote::endpoints::addresses;
+use crate::remote::nesting::{self, CALLS, HOLDS};
 
-const HOLDS: &str = "RM_HOLDS";
 /// Maximum length of `RM_HOLDS`. Linux refuses to start a process with a variable of 128 KiB or
 /// more.
 const HOLDS_BYTES_MAX: usize = 120 * 1_024;
@@ -154,6 +154,11 @@ pub(crate) fn export(taken: &Taken, command: &mut Command) {
     holds.push(own.encode());
     let fits = holds.len() <= HOLDS_BYTES_MAX;
     command.env(HOLDS, if fits { &holds } else { OsStr::new(OVERFLOW) });
+    command.envs(
+        taken
+            .boot()
+            .map(|boot| (CALLS, nesting::calls_for_command(boot))),
+    );
 }
 
 /// Resolves `endpoints` to addresses that remain valid if the working directory changes.

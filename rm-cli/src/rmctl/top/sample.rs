@@ -18,7 +18,7 @@ use crate::io::exit::Failure;
 use crate::io::output::{Output, hex, millis, readable};
 use crate::remote::activity::{Activity, Wanted};
 use crate::remote::contact::not_understood;
-use crate::remote::keys::path_spelling;
+use crate::remote::keys::{is_wait_for, path_spelling};
 use crate::remote::servers::Scope;
 use crate::remote::servers::reconnect::Reconnecting;
 use crate::report::contended::{CONTENDED_MAX, Contention};
@@ -144,7 +144,7 @@ impl Sampler {
             return Err(not_understood());
         }
         let mut waits = Vec::from_iter(activity.waits().cloned());
-        waits.retain(|wait| wait.key.as_bytes().starts_with(prefix));
+        waits.retain(|wait| is_wait_for(prefix, wait));
 
         // Record the counts first, because an unresponsive holder delays the queries.
         let mut line = Self::line(&mut self.before, prefix, &statuses, activity.views);
@@ -200,7 +200,7 @@ impl Sampler {
                 }
             }
             let waits = view.waits.into_iter();
-            let waits = waits.filter(|wait| wait.key.as_bytes().starts_with(prefix));
+            let waits = waits.filter(|wait| is_wait_for(prefix, wait));
             line.waits.extend(waits.map(TopWaitLine::from));
         }
         line.waits

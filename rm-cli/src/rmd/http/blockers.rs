@@ -3,6 +3,7 @@
 use rm_core::inspect::ResourceView;
 use serde::Serialize;
 
+use crate::report::resource::listed_entries;
 use crate::report::why::graph::Graph;
 
 /// Maximum number of blockers to list for one request.
@@ -23,16 +24,19 @@ pub(super) struct Front {
 
 /// Returns the blockers of each waiting entry, in the order in which the entries will be served.
 pub(super) fn of(view: ResourceView) -> Vec<Front> {
+    let listed = Vec::from_iter(listed_entries(&view).map(|(index, _)| index));
+    let place = |entry: usize| listed.partition_point(|&index| index < entry);
+
     let Graph { holders, waits, .. } = Graph::new(view);
     let fronts = waits.iter().enumerate().map(|(older, wait)| {
         let holding = wait.holders.iter().map(|&holder| holders[holder].entry);
         let waiting = wait.behind.iter().map(|&ahead| waits[ahead].entry);
-        let mut behind: Vec<_> = holding.chain(waiting).collect();
+        let mut behind: Vec<_> = holding.chain(waiting).map(place).collect();
 
         let more = behind.len().saturating_sub(BLOCKERS_SHOWN_MAX);
         behind.truncate(BLOCKERS_SHOWN_MAX);
         Front {
-            entry: wait.entry,
+            entry: place(wait.entry),
             older,
             behind,
             more,
@@ -53,12 +57,12 @@ mod tests {
             entry.mode = entry.mode.replace("read", "Inspect");
         }
 
-        // The entries are the holder, its cached credit, the reader and the writer.
+        // The listed entries are the holder, the reader and the writer.
         let fronts = of(view).into_iter();
         let fronts: Vec<_> = fronts
             .map(|front| (front.entry, front.older, front.behind))
             .collect();
-        assert_eq!(fronts, [(3, 0, vec![0]), (2, 1, vec![3])]);
+        assert_eq!(fronts, [(2, 0, vec![0]), (1, 1, vec![2])]);
     }
 
     #[test]

@@ -82,12 +82,23 @@ struct WhyAnswer {
     /// A sentence that explains why the newest request is waiting, or null if no request is
     /// waiting.
     chain_text: Option<String>,
+    /// The description of each entry of `holders`.
+    holder_texts: Vec<Description>,
+    /// The description of each entry of `waits`.
+    wait_texts: Vec<Description>,
     /// One sentence for each entry of `paths`.
     path_texts: Vec<String>,
     /// The resources that block the lock or its holders, which are worth inspecting next.
     next: Vec<Next>,
     /// The members that did not respond.
     silent: Vec<String>,
+}
+
+/// The two parts of a sentence about a holder or a request.
+#[derive(Serialize)]
+struct Description {
+    who: String,
+    state: String,
 }
 
 #[derive(PartialEq, Eq, Serialize)]
@@ -330,11 +341,22 @@ impl WhyAnswer {
             }
         }
 
+        let holder_texts = graph.holders.iter().map(|holder| Description {
+            who: render::of_holder(holder),
+            state: render::holder_state(graph.type_id, holder),
+        });
+        let wait_texts = graph.waits.iter().map(|wait| Description {
+            who: render::of_wait(wait),
+            state: render::wait_state(graph.type_id, wait),
+        });
+
         let chain = youngest.map(|youngest| render::describe_chain(graph, youngest));
         Self {
             why: WhyLine::new(explanation, youngest),
             type_id: graph.type_id.0,
             chain_text: render::describe_other_limit(explanation).or(chain),
+            holder_texts: holder_texts.collect(),
+            wait_texts: wait_texts.collect(),
             path_texts: paths.iter().map(render::describe_path).collect(),
             next,
             silent,

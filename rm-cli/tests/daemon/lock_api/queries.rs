@@ -37,7 +37,7 @@ fn top_shows_a_queue_of_callers() {
 }
 
 #[test]
-fn why_finds_a_deadlock_between_callers() {
+fn why_finds_a_cycle_between_callers() {
     let (_server, api, _dir) = start(&[]);
     api.hold(&json!({"name": "a", "label": "import"}));
     api.hold(&json!({"name": "b", "label": "export"}));
@@ -45,7 +45,7 @@ fn why_finds_a_deadlock_between_callers() {
     api.put(&new_hold(), &json!({"name": "a", "label": "export"}));
 
     until_object(&api, &["why", "a"], |why| {
-        why["paths"][0]["deadlock"] == true
+        why["paths"][0]["perhaps"] == true
     });
 }
 
@@ -85,7 +85,7 @@ fn crowd_below_a_path_hides_no_reader_of_that_path() {
     wait_until("wait names the reader", || {
         let output = server.run(&["wait", "-w0", "data/x"]);
         assert_ne!(code(&output), Some(0), "{output:?}");
-        stderr(&output).contains("holds it in Read")
+        stderr(&output).contains("holds it to read")
     });
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Domain;
-use crate::id::{NodeId, PeerId, ResourceKey, Stamp, Token, TypeId};
+use crate::id::{NodeId, PeerId, ResourceKey, Stamp, Token, TypeId, cut_to};
 use crate::inspect::{
     Answer, ENTRIES_MAX, ENTRIES_RESERVED, Entry, EntryKind, LIST_MAX, LongWait, Query,
     ResourceView, Summary, TOP_MAX, TopView,
@@ -12,7 +12,7 @@ use crate::inspect::{
 use crate::owner::{Owner, WaitingView};
 use crate::resource::{ResourceType, describe_mode};
 use crate::runtime::context::DomainContext;
-use crate::runtime::resource::Resource;
+use crate::runtime::resource::{HoldDetails, Resource};
 use crate::runtime::stats::totals::Totals;
 use crate::runtime::table::Table;
 use crate::runtime::table::erased::{AnyInspect, AnyTable, LongestWaits, PeerNames, Visible};
@@ -22,6 +22,9 @@ use crate::session::hold_query::{HoldQuery, HoldState};
 use crate::sync::Ordering;
 use crate::time::Time;
 use crate::wait_histogram::Waits;
+
+/// Maximum length of the text of an amount, in bytes.
+const AMOUNT_BYTES_MAX: usize = 64;
 
 impl Domain {
     /// Returns the approximate number of resources that are not stored compactly, without visiting
@@ -331,7 +334,7 @@ impl<T: ResourceType> AnyInspect for Table<T> {
                         label: entry.label,
                         age: entry.age,
                         order: waiting.order,
-                        transaction: waiting.note.and_then(|note| note.transaction()),
+                        transaction: entry.transaction,
                     });
                 }
             });
@@ -349,12 +352,12 @@ impl<T: ResourceType> AnyInspect for Table<T> {
         // The debtors' answers name the requests in their recalls, which precede the query.
         resource.send_renamed_recalls();
 
-        let shown = resource.with_holders(|owner, guards| {
+        let shown = resource.with_holders(|owner, details| {
             let loans = rare_modes_first(owner.loans(), |(_, loan)| owner.level_held(loan));
             let loans = loans.into_iter();
             let loans =
                 Vec::from_iter(loans.map(|(peer, loan)| (peer, describe_loan(owner, loan))));
-            (view(&resource, owner, &loans, guards, now, names), loans)
+            (view(&resource, owner, &loans, details, now, names), loans)
         });
         Some(shown)
     }
@@ -415,7 +418,7 @@ fn view<T: ResourceType>(
     resource: &Resource<T>,
     owner: &Owner<T>,
     loans: &[(PeerId, String)],
-    guards: &dyn Fn(Token) -> u32,
+    details: &dyn Fn(Token) -> HoldDetails,
     now: Time,
     names: &PeerNames<'_>,
 ) -> ResourceView {
@@ -432,8 +435,11 @@ fn view<T: ResourceType>(
     // A crowd of readers must not hide the writer that waits for them.
     let reserved = loans.len().min(ENTRIES_RESERVED) + requests().take(ENTRIES_RESERVED).count();
     for (token, hold) in holds.into_iter().take(ENTRIES_MAX - reserved) {
+        let details = details(token);
         entries.push(Entry {
-            guards: guards(token),
+            guards: details.guards,
+            transaction: details.transaction,
+            amount: describe_amount::<T>(&owner.level_held(&hold.credit)),
             label: hold
                 .note
                 .as_ref()
@@ -464,7 +470,10 @@ fn view<T: ResourceType>(
     }
 
     for waiting in requests().take(ENTRIES_MAX - entries.len()) {
+        // A debtor asks for the size of its whole loan, so only the debtor knows the amount.
+        let own_level = waiting.debtor.is_none().then_some(waiting.level);
         entries.push(Entry {
+            amount: own_level.map_or_else(String::new, describe_amount::<T>),
             behind: graph.behind(waiting.order),
             ..waiting_entry(resource, &waiting, now, names)
         });
@@ -480,6 +489,17 @@ fn view<T: ResourceType>(
         omitted_caches: 0,
         fence: owner.fence().now(),
     }
+}
+
+/// Returns the amount of a hold or request as shortened text.
+fn describe_amount<T: ResourceType>(level: &T::Level) -> String {
+    const ELLIPSIS: &str = "...";
+
+    let text = T::describe_amount(level).unwrap_or_default();
+    if text.len() <= AMOUNT_BYTES_MAX {
+        return text;
+    }
+    [cut_to(&text, AMOUNT_BYTES_MAX - ELLIPSIS.len()), ELLIPSIS].concat()
 }
 
 /// Returns the amount of a loan as text.
@@ -529,7 +549,7 @@ fn waiting_entry<T: ResourceType>(
     let context = resource.context();
     let note = waiting.note.map(|note| (**note).clone());
     let note = note.unwrap_or_default();
-    let converts = note.conversion().is_some();
+    let (converts, transaction) = (note.conversion().is_some(), note.transaction());
 
     let here = || (context.name.clone(), context.owner_settings.party.node);
     let (sender, sender_id) = waiting.debtor.map_or_else(here, names);
@@ -549,6 +569,7 @@ fn waiting_entry<T: ResourceType>(
         order: Some(waiting.order),
         via,
         converts,
+        transaction,
         ..Entry::new(EntryKind::Waits, node, node_id, note.mode)
     }
 }

@@ -17,7 +17,7 @@ mod split;
 use std::sync::Arc;
 
 pub(super) use self::modes::SelectedModes;
-use crate::id::{LoanId, Token};
+use crate::id::{LoanId, Order, Token};
 use crate::owner::Owner;
 use crate::primitives::FastPath;
 use crate::resource::ResourceType;
@@ -89,6 +89,15 @@ impl Lease for DomainContext {
     fn is_inherited(&self) -> bool {
         Self::is_inherited(self)
     }
+}
+
+/// What the runtime knows about a hold in addition to its owner.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::runtime) struct HoldDetails {
+    /// The number of guards that share the hold.
+    pub(in crate::runtime) guards: u32,
+    /// The ordering key of the hold's lock transaction.
+    pub(in crate::runtime) transaction: Option<Order>,
 }
 
 impl<T: ResourceType> Resource<T> {
@@ -418,16 +427,20 @@ impl<T: ResourceType> Resource<T> {
     /// Like `with_owner`, but also passes a function that returns the number of guards of a hold.
     pub(in crate::runtime) fn with_holders<R>(
         &self,
-        f: impl FnOnce(&Owner<T>, &dyn Fn(Token) -> u32) -> R,
+        f: impl FnOnce(&Owner<T>, &dyn Fn(Token) -> HoldDetails) -> R,
     ) -> R {
         if self.is_inherited() {
             let settings = Arc::clone(&self.context.owner_settings);
             let empty = Owner::debtor(settings, self.capital.clone(), 0, LoanId::default());
-            return f(&empty, &|_| 0);
+            return f(&empty, &|_| HoldDetails::default());
         }
 
         let inner = self.lock();
-        let result = f(&inner.owner, &|token| inner.guards(token, &self.fast_path));
+        let details = |token| HoldDetails {
+            guards: inner.guards(token, &self.fast_path),
+            transaction: inner.slots.transaction(token).map(|state| state.born),
+        };
+        let result = f(&inner.owner, &details);
         self.unlock(inner);
         result
     }

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::id::{ResourceKey, TypeId};
+use rm_core::id::{Boot, ResourceKey, TypeId};
 use rm_core::runtime::Domain;
 
 use crate::Client;
@@ -15,6 +15,9 @@ pub trait ClientExt {
     /// Passes each later warning about the deployment to `listener`, on the client's thread.
     /// Returns the earlier warnings.
     fn on_warning(&self, listener: impl Fn(String) + Send + Sync + 'static) -> Vec<String>;
+
+    /// Returns the number that identifies this incarnation of the client.
+    fn boot(&self) -> Boot;
 
     /// Explains that the root of a resource is unreachable, if other members are reachable.
     fn describe_unreachable_root(&self, type_id: TypeId, key: &ResourceKey) -> Option<String>;
@@ -56,6 +59,10 @@ impl ClientExt for Client {
             .context
             .warnings
             .listen(Arc::new(listener))
+    }
+
+    fn boot(&self) -> Boot {
+        self.sessions("boot").context.incarnation.boot
     }
 
     fn describe_unreachable_root(&self, type_id: TypeId, key: &ResourceKey) -> Option<String> {

@@ -112,6 +112,12 @@ fn entry() -> impl Strategy<Value = Entry> {
                 ..Entry::new(kind, node, NodeId(node_id), mode)
             },
         );
+    let entry = (entry, text(), option::of(order()));
+    let entry = entry.prop_map(|(entry, amount, transaction)| Entry {
+        amount,
+        transaction,
+        ..entry
+    });
     (entry, edges).prop_map(|(entry, (via, behind, wanted_by, lease_left))| Entry {
         via,
         behind,

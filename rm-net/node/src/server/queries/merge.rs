@@ -94,6 +94,9 @@ impl PartialAnswer {
                 if debtor.has_namesake {
                     known.via = debtor.path_of(&entry);
                 }
+                if known.amount.is_empty() {
+                    known.amount = entry.amount;
+                }
                 let blockers = entry.behind.into_iter().take(EDGES_MAX);
                 let blockers = blockers.filter(|order| !known.behind.contains(order));
                 let blockers: Vec<_> = blockers
