@@ -5,15 +5,16 @@
 "use strict";
 
 const EVERY_MS = 2000; // minimum delay between polls
-const REST = 5; // after a slow poll, wait this multiple of its duration
+const REST = 5; // after two slow polls, wait this multiple of their duration
 const PATIENCE_MS = 6000; // request timeout
 const HOLDERS_SHOWN = 3; // these limits keep the advice on the first screen
 const WAITERS_SHOWN = 5;
+const NAME_BYTES_MAX = 255;
 
 const $ = (id) => document.getElementById(id);
 const detail = $("detail"); // cached, because it leaves the document when its row is removed
 const narrow = matchMedia("(max-width: 52rem)");
-const state = { chosen: null, shown: null, expanded: false, tapped: null, prefix: "", after: null, paused: false, round: 0, timer: null, asking: new AbortController(), goneSince: null };
+const state = { chosen: null, shown: null, expanded: false, tapped: null, prefix: "", after: null, paused: false, round: 0, timer: null, asking: new AbortController(), goneSince: null, lastPollMs: 0, afterPoll: null };
 
 // Escapes invisible characters as rmctl does, so that a label cannot reorder or hide other text.
 function escapeText(text) {
@@ -37,23 +38,37 @@ function make(tag, className) {
 function sync(parent, items, keyOf, create, fill) {
   const present = new Map(Array.from(parent.children, (child) => [child.dataset.key, child]));
   const seen = new Map();
-  let place = parent.firstElementChild;
-  items.forEach((item, index) => {
+  const children = items.map((item, index) => {
     const same = keyOf(item, index);
     const count = seen.get(same) ?? 0;
     seen.set(same, count + 1);
+
     const key = `${count} ${same}`;
-    let child = present.get(key);
-    if (child) present.delete(key);
-    else {
-      child = create(item);
-      child.dataset.key = key;
-    }
-    if (child === place) place = place.nextElementSibling;
-    else parent.insertBefore(child, place);
+    const child = present.get(key) ?? create(item);
+    present.delete(key);
+    child.dataset.key = key;
     fill(child, item);
+    return child;
   });
   present.forEach((child) => child.remove());
+
+  // An element loses the focus when it moves, so the other children move around it.
+  let next = parent.firstElementChild;
+  for (const child of children) {
+    if (child === next || child.contains(document.activeElement)) next = child.nextElementSibling;
+    else parent.insertBefore(child, next);
+  }
+}
+
+// Runs `update`. If that removes, hides or disables the focused element, focuses its section.
+function keepingFocus(update) {
+  const focused = document.activeElement;
+  const heading = focused.closest("section")?.querySelector("h2[tabindex]");
+  update();
+
+  const isUsable = (element) => element?.getClientRects().length > 0 && !element.disabled;
+  const target = [focused, heading].find(isUsable);
+  if (target !== document.activeElement) target?.focus({ preventScroll: true });
 }
 
 function span(ms) {
@@ -81,7 +96,7 @@ async function ask(path, signal) {
 // An error response from a reachable server.
 class Refusal extends Error {}
 
-function showStatus(status) {
+function showStatus(status, silent = []) {
   document.title = `${escapeText(status.name)}: locks`;
   setText($("server"), status.name);
   const pill = $("standing");
@@ -113,18 +128,20 @@ function showStatus(status) {
     setText(fact.children[0], name);
     setText(fact.children[1], value);
   });
-  showMembers(status.cluster);
+  showMembers(status.cluster, silent);
 }
 
-function showMembers(cluster) {
+function showMembers(cluster, silent) {
   const create = () => {
     const row = make("tr");
     row.append(make("td", "name"), make("td", "theirs"), make("td"), make("td", "number"));
     return row;
   };
   sync($("members"), cluster.members, (member) => member.name_hex, create, (row, member) => {
-    const state = cluster.missing.includes(member.name) ? `${member.state}, report missing` : member.state;
-    [member.name, member.address, state, String(member.weight)].forEach((text, at) => setText(row.children[at], text));
+    const facts = [member.state === "full" ? "joined" : member.state];
+    if (silent.includes(member.name)) facts.push("did not answer");
+    if (cluster.missing.includes(member.name)) facts.push("report missing");
+    [member.name, member.address, facts.join(", "), String(member.weight)].forEach((text, at) => setText(row.children[at], text));
   });
   const { kind, connected, last_error: error, warnings } = cluster.coordinator;
   const parts = [`Coordinator: ${kind}${connected ? "" : " (unavailable)"}`];
@@ -139,7 +156,8 @@ function makeLink(row) {
   const link = make("a", "name");
   link.addEventListener("click", () => {
     state.tapped = row;
-    place();
+    // The address does not change if the resource is already selected.
+    if (row.dataset.id === state.chosen) enterDetails();
   });
   return link;
 }
@@ -192,7 +210,7 @@ function showScope(waits, list) {
 
 const many = (count, one, more) => `${count} ${count === 1 ? one : more}`;
 
-function showResources(list) {
+function showResources(list, waits) {
   const create = () => {
     const row = make("li");
     row.append(makeLink(row), make("span", "facts theirs"));
@@ -208,50 +226,49 @@ function showResources(list) {
   });
   const none = $("none");
   none.hidden = list.resources.length > 0;
-  const empty = state.prefix ? "No held, cached or requested resources match this prefix." : "No resources are held, cached or requested.";
+  let empty = state.prefix ? "No held, cached or requested resources match this prefix." : "No resources are held, cached or requested.";
+  if (state.prefix && waits.contended.length > 0) empty = `Requests for this name may be waiting at the path ${waits.contended[0].name}: see the contended locks.`;
   setText(none, list.doubts.length > 0 ? "No resource is known." : empty);
   $("next").disabled = !list.next;
   $("next").dataset.after = list.next || "";
   $("first").disabled = !state.after;
 }
 
+// Returns the row of the selected resource, preferably the one through which it was selected.
+function chosenRow() {
+  const isIt = (row) => row?.isConnected && row.dataset.id === state.chosen;
+  return [state.tapped, ...document.querySelectorAll("[data-id]")].find(isIt);
+}
+
 // Positions the details panel. On narrow screens, it goes below the selected row or its table.
 function place() {
-  let to = $("place");
-  if (narrow.matches && state.chosen) {
-    const isIt = (row) => row && row.isConnected && row.dataset.id === state.chosen;
-    const row = [state.tapped, ...document.querySelectorAll("[data-id]")].find(isIt);
-    to = row?.closest("li, #contention") ?? to;
-  }
+  const below = narrow.matches ? chosenRow()?.closest("li, #contention") : null;
+  const to = below ?? $("place");
   if (detail.parentNode !== to) to.append(detail);
 }
 
-// Describes a holder or waiter by its node and, if it has one, its label.
-function who(party) {
-  const node = party.node || "an unnamed node";
-  const via = party.via ? ` (via ${party.via})` : "";
-  return (party.label ? `${party.label} on ${node}` : node) + via;
+// Focuses the details, so that screen readers announce them, and brings them into view.
+function enterDetails() {
+  const reveal = () => narrow.matches && detail.scrollIntoView({ block: "nearest" });
+  place();
+  $("detail-title").focus({ preventScroll: true });
+  reveal();
+  // The panel grows when its first data arrives.
+  if ($("shown").classList.contains("pending")) state.afterPoll = reveal;
 }
 
-// Formats a mode to follow "holds it" or "is waiting": "to write" for a verb, "in EX" for a DLM mode.
-function inMode(mode) {
-  return `${/^[A-Z]+$/.test(mode) ? "in" : "to"} ${mode}`;
+// Ends the selection, and returns to the row through which the user entered the details.
+function closeDetails() {
+  const row = state.tapped?.isConnected ? state.tapped : chosenRow();
+  // An assignment to `location.hash` would scroll to the top.
+  history.pushState(null, "", location.pathname + location.search);
+  choose();
+  (row?.querySelector("a") ?? $("contended-title")).focus();
 }
 
-// Summarizes a holder's state. Omits the fencing token, which a JavaScript number would round.
-function has(holder) {
-  const times = holder.guards > 1 ? `, ${holder.guards} guards` : "";
-  const left = holder.lease_left_ms === null ? "" : `; its lease expires within ${span(holder.lease_left_ms)}`;
-  switch (holder.kind) {
-    case "holds": return `holds it ${inMode(holder.mode)}, for ${span(holder.held_ms)}${times}${left}`;
-    case "caches": return `has it cached and may be using it${left}`;
-    default: return `is unresponsive and may hold it${left}`;
-  }
-}
-
-function wants(wait) {
-  const what = wait.converts ? `to convert to ${wait.mode}` : inMode(wait.mode || "acquire it");
-  return `waits ${what}, for ${span(wait.waited_ms)}`;
+// Adds the lease of a disconnected holder to its description.
+function withLease(text, { lease_left_ms: left }) {
+  return left === null ? text : `${text}; its lease expires within ${span(left)}`;
 }
 
 // Draws one bar for each of `rows`, which ends now. The axis is `length` milliseconds long. A row
@@ -276,9 +293,10 @@ function showBars(list, rows, length) {
 function showTimeline(shown) {
   // Holders respond in any order. Sort them so that rows do not move between polls.
   const isIdle = (holder) => Number(holder.wanted_by.length === 0);
-  const sorted = [...shown.holders].sort((one, other) => isIdle(one) - isIdle(other) || Math.sign(Math.trunc((other.held_ms - one.held_ms) / 100)) || who(one).localeCompare(who(other)));
-  const holders = sorted.slice(0, state.expanded ? undefined : HOLDERS_SHOWN).map((holder) => ({ name: who(holder), text: has(holder), kind: holder.kind, age: holder.kind === "holds" ? holder.held_ms : null }));
-  const waiters = shown.waits.slice(0, state.expanded ? undefined : WAITERS_SHOWN).map((wait) => ({ name: who(wait), text: wants(wait), kind: "", age: wait.waited_ms }));
+  const named = shown.holders.map((holder, at) => ({ ...holder, ...shown.holder_texts[at] }));
+  const sorted = named.sort((one, other) => isIdle(one) - isIdle(other) || Math.sign(Math.trunc((other.held_ms - one.held_ms) / 100)) || one.who.localeCompare(other.who));
+  const holders = sorted.slice(0, state.expanded ? undefined : HOLDERS_SHOWN).map((holder) => ({ name: holder.who, text: withLease(holder.state, holder), kind: holder.kind, age: holder.kind === "holds" ? holder.held_ms : null }));
+  const waiters = shown.wait_texts.slice(0, state.expanded ? undefined : WAITERS_SHOWN).map((wait, at) => ({ name: wait.who, text: wait.state, kind: "", age: shown.waits[at].waited_ms }));
 
   const length = Math.max(1, ...[...holders, ...waiters].map(({ age }) => age ?? 0));
   showBars($("holders"), holders, length);
@@ -309,6 +327,7 @@ function showOne(shown) {
   $("choose").hidden = state.shown !== null;
   $("shown").hidden = state.shown === null;
   $("close").hidden = state.chosen === null;
+  $("shown").classList.toggle("pending", !shown);
   if (!shown) return;
 
   setText($("name"), shown.name);
@@ -319,7 +338,7 @@ function showOne(shown) {
 
   showTimeline(shown);
   showTexts($("paths"), shown.path_texts.slice(0, state.expanded ? undefined : HOLDERS_SHOWN));
-  Array.from($("paths").children).forEach((item, at) => item.classList.toggle("cycle", shown.paths[at].deadlock || shown.paths[at].perhaps));
+  Array.from($("paths").children).forEach((item, at) => item.classList.toggle("cycle", shown.paths[at].deadlock));
   showElsewhere(shown.next);
 
   $("doubts").hidden = shown.doubts.length === 0;
@@ -364,43 +383,75 @@ function defaultOf(ids) {
   return ids.includes(state.shown) ? state.shown : (ids[0] ?? null);
 }
 
+// Returns the contended locks and one page of resources that match the search.
+async function askLists(signal) {
+  const prefix = encodeText(state.prefix);
+  if (prefix.length > NAME_BYTES_MAX * "%00".length) {
+    const nothing = { contended: [], contended_omitted: 0, resources: [], next: null, silent: [], doubts: [] };
+    return [nothing, nothing];
+  }
+
+  const askPage = (after) => ask(`resources?of=cluster&limit=100&prefix=${prefix}&after=${encodeURIComponent(after ?? "")}`, signal);
+  const [waits, list] = await Promise.all([ask(`waits?limit=1&holders=32&prefix=${prefix}`, signal), askPage(state.after)]);
+  if (list.resources.length > 0 || !state.after) return [waits, list];
+
+  // The resources of this page are gone, but earlier ones may remain.
+  const first = await askPage(null);
+  state.after = null;
+  return [waits, first];
+}
+
+async function poll(signal) {
+  const status = await ask("status", signal);
+  try {
+    const [waits, list] = await askLists(signal);
+    const id = state.chosen ?? defaultOf(waits.contended.map(idOf));
+    const [type, hex] = id ? id.split(":") : [];
+    const one = id ? await ask(`why?type=${type}&name=${encodeHex(hex)}`, signal) : null;
+    return { status, waits, list, id, one };
+  } catch (error) {
+    // The status explains why the server cannot list the locks.
+    if (error instanceof Refusal) error.status = status;
+    throw error;
+  }
+}
+
+function show({ status, waits, list, id, one }) {
+  state.shown = id;
+  showStatus(status, [...waits.silent, ...list.silent]);
+  showScope(waits, list);
+  showContended(waits);
+  showResources(list, waits);
+  place();
+  showOne(one);
+  showFresh();
+}
+
 async function refresh() {
   clearTimeout(state.timer);
   state.asking.abort(); // cancel the previous poll
   state.asking = new AbortController();
-  const { signal } = state.asking;
   const round = ++state.round;
   const began = performance.now();
-  let status;
-  try {
-    const after = state.after ? `&after=${encodeURIComponent(state.after)}` : "";
-    const prefix = encodeText(state.prefix);
-    status = await ask("status", signal);
-    const [waits, list] = await Promise.all([
-      ask(`waits?limit=1&holders=32&prefix=${prefix}`, signal),
-      ask(`resources?of=cluster&limit=100&prefix=${prefix}${after}`, signal),
-    ]);
-    const id = state.chosen ?? defaultOf(waits.contended.map(idOf));
-    const [type, hex] = id ? id.split(":") : [];
-    const one = id ? await ask(`why?type=${type}&name=${encodeHex(hex)}`, signal) : null;
-    if (round !== state.round) return; // a newer poll has started
 
-    state.shown = id;
-    showStatus(status);
-    showScope(waits, list);
-    showContended(waits);
-    showResources(list);
-    place();
-    showOne(one);
-    showFresh();
+  let pollMs = 0;
+  try {
+    const answers = await poll(state.asking.signal);
+    if (round !== state.round) return; // a newer poll has started
+    keepingFocus(() => show(answers));
+    state.afterPoll?.();
+    pollMs = performance.now() - began;
   } catch (error) {
     if (round !== state.round) return;
     showGone(error);
-    // The status explains why the server cannot list the locks.
-    if (status && error instanceof Refusal) showStatus(status);
+    if (error.status) showStatus(error.status);
   }
-  const pause = Math.max(EVERY_MS, REST * (performance.now() - began));
-  if (round === state.round && !state.paused) state.timer = setTimeout(refresh, pause);
+  state.afterPoll = null;
+
+  // A failed poll or a single slow one does not show that polling is a burden to the server.
+  const rest = Math.max(EVERY_MS, REST * Math.min(pollMs, state.lastPollMs));
+  state.lastPollMs = pollMs;
+  if (!state.paused || state.goneSince) state.timer = setTimeout(refresh, rest);
 }
 
 function choose() {
@@ -408,31 +459,39 @@ function choose() {
   state.chosen = match ? match[1] : null;
   state.shown = state.chosen;
   state.expanded = false;
+  state.afterPoll = null;
+
   showOne(null);
   place();
-  if (match) {
-    setText($("name"), "…");
-    ["about", "more-holders", "more-waiters"].forEach((id) => setText($(id), ""));
-    $("holders").classList.add("unsure");
-    ["doubts", "paths", "elsewhere", "holders", "waiters", "advice"].forEach((id) => $(id).replaceChildren());
-  }
+  setText($("name"), chosenRow()?.querySelector("a").textContent ?? "…");
+  setText($("about"), "no data yet");
   refresh();
 }
 
+// Shows the page of resources that follows the cursor `after`, from its start.
+function turnPage(after) {
+  state.after = after;
+  state.afterPoll = () => {
+    $("locks").focus({ preventScroll: true });
+    $("locks").scrollIntoView();
+  };
+  refresh();
+}
+
+$("skip").addEventListener("click", (event) => {
+  // The address holds the selection, so the link must not change it.
+  event.preventDefault();
+  $("contended-title").focus();
+});
 $("search").addEventListener("submit", (event) => event.preventDefault());
 $("prefix").addEventListener("input", (event) => {
   state.prefix = event.target.value;
   state.after = null;
+  state.afterPoll = null;
   refresh();
 });
-$("next").addEventListener("click", (event) => {
-  state.after = event.currentTarget.dataset.after || null;
-  refresh();
-});
-$("first").addEventListener("click", () => {
-  state.after = null;
-  refresh();
-});
+$("next").addEventListener("click", (event) => turnPage(event.currentTarget.dataset.after || null));
+$("first").addEventListener("click", () => turnPage(null));
 $("pause").addEventListener("click", (event) => {
   state.paused = !state.paused;
   event.currentTarget.setAttribute("aria-pressed", String(state.paused));
@@ -443,15 +502,13 @@ $("expand").addEventListener("click", () => {
   state.expanded = !state.expanded;
   refresh();
 });
-$("close").addEventListener("click", () => {
-  location.hash = "";
+$("close").addEventListener("click", closeDetails);
+detail.addEventListener("keydown", (event) => {
+  if (event.key === "Escape") closeDetails();
 });
-narrow.addEventListener("change", place);
+narrow.addEventListener("change", () => keepingFocus(place));
 addEventListener("hashchange", () => {
-  // The "Skip to the locks" link does not change the selection.
-  if (location.hash === "#locks") return;
   choose();
-  // Move the focus so that screen readers announce the details.
-  if (state.chosen) $("detail-title").focus();
+  if (state.chosen) enterDetails();
 });
 choose();

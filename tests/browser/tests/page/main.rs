@@ -17,6 +17,10 @@ use tempfile::TempDir;
 use thirtyfour::Key;
 use thirtyfour::prelude::*;
 
+mod cluster;
+mod faults;
+mod navigation;
+
 /// The interval at which the page is polled for the expected content.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A name that would run a script if the page interpreted it as markup.
@@ -126,6 +130,32 @@ impl Browser {
         done.expect("the script runs").json().clone()
     }
 
+    async fn open(&self, page: &str, fragment: &str) {
+        let loaded = self.driver.goto(format!("http://{page}/{fragment}")).await;
+        loaded.expect("the page loads");
+    }
+
+    async fn find(&self, selector: &str) -> WebElement {
+        let found = self.driver.find(By::Css(selector)).await;
+        found.expect("the element exists")
+    }
+
+    async fn click(&self, selector: &str) {
+        self.find(selector).await.click().await.expect("clicked");
+    }
+
+    /// Waits until a JavaScript expression is true.
+    async fn until(&self, condition: &str) {
+        let script = format!("return Boolean({condition})");
+        let wait = async {
+            while self.script(&script).await != true {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let waited = tokio::time::timeout(TIMEOUT, wait).await;
+        waited.unwrap_or_else(|_| panic!("still false: {condition}"));
+    }
+
     async fn end(self) {
         self.driver.clone().quit().await.expect("the browser quits");
     }
@@ -133,6 +163,12 @@ impl Browser {
 
 fn named(variable: &str, usual: &str) -> String {
     env::var(variable).unwrap_or_else(|_| usual.into())
+}
+
+/// Holds the locks `job 000`, `job 001` and so on, with the given numbers.
+fn hold_jobs(daemon: &Daemon, numbers: std::ops::Range<u32>) -> Running {
+    let names = Vec::from_iter(numbers.map(|number| format!("job {number:03}")));
+    daemon.hold(&Vec::from_iter(names.iter().map(String::as_str)), "cat")
 }
 
 fn waiter(daemon: &Daemon, label: &str, name: &str) -> Running {
@@ -231,17 +267,19 @@ async fn pile_up_behind_two_agents_is_explained_without_scrolling() {
     let holder = hold(&agents[0], &["--label", "nightly backup"]);
     holder.lines.find("held").expect("granted");
     let waiters = agents.iter().cycle().take(30);
-    let _waiters = Vec::from_iter(waiters.map(|agent| hold(agent, &["--label", "resize"])));
+    // With a time limit, a command also retries a connection that a busy machine has delayed.
+    let flags = ["--label", "resize", "--wait", "10m"];
+    let _waiters = Vec::from_iter(waiters.map(|agent| hold(agent, &flags)));
 
     let loaded = browser.driver.goto(format!("http://{page}/")).await;
     loaded.expect("the page loads");
     browser
         .shows("waiters-title", |text| text.contains("30"))
         .await;
-    let row = browser
-        .shows("contended", |text| text.contains(" 30 "))
-        .await;
-    assert!(row.starts_with("volumes/42 nightly backup on "), "{row}");
+    // On a busy machine, the holder can miss a query.
+    let is_complete =
+        |row: &str| row.starts_with("volumes/42 nightly backup on ") && row.contains(" 30 ");
+    browser.shows("contended", is_complete).await;
     assert!(browser.text("advice").await.contains("rmctl release"));
     assert_eq!(browser.script(BELOW_THE_FOLD).await, serde_json::json!([]));
     assert_eq!(browser.script(CONTRAST).await, serde_json::json!([]));
