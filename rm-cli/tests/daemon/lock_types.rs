@@ -241,12 +241,13 @@ async fn why_shows_the_upgrade_of_a_path_as_a_conversion() {
     let server = Daemon::start();
     let client = connect(&server.address, "client").await;
     let reader = client.path_lock("top").read().await.expect("free");
-    let mut guard = client.path_lock("top").read().await.expect("shared");
+    let request = client.path_lock("top").read().label("compaction");
+    let mut guard = request.await.expect("shared");
     let _upgrade = tokio::spawn(async move { guard.upgrade().await });
     reader.wanted().await.expect("valid");
 
     wait_until("the conversion is shown", || {
-        stdout(&server.run(&["why", "top"])).contains("waits to convert to Write")
+        stdout(&server.run(&["why", "top"])).contains("waits to convert to write")
     });
 }
 

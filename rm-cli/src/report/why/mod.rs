@@ -116,8 +116,8 @@ struct WaitLine {
     label: String,
     /// How long the request has been waiting, in milliseconds.
     waited_ms: u64,
-    /// Whether this is a conversion request from an existing holder. It is `false` for a conversion
-    /// that is queued like a new request.
+    /// Whether this is a conversion request from an existing holder. It can be `false` for a
+    /// conversion from NL or of interchangeable units.
     converts: bool,
     /// The older requests that this request is queued behind, as indices into `waits`.
     behind: Vec<usize>,
