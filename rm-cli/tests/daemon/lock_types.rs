@@ -247,7 +247,7 @@ async fn why_shows_the_upgrade_of_a_path_as_a_conversion() {
     reader.wanted().await.expect("valid");
 
     wait_until("the conversion is shown", || {
-        stdout(&server.run(&["why", "top"])).contains("waits to convert to write")
+        stdout(&server.run(&["why", "top"])).contains("waits to convert to Write")
     });
 }
 

@@ -187,6 +187,16 @@ impl GraphWait {
     }
 }
 
+/// Returns what the node of `entry` has, unless it waits or other entries describe its credit.
+fn possession_of(view: &ResourceView, entry: &Entry) -> Option<Possession> {
+    match entry.kind {
+        EntryKind::Holds => Some(Possession::Held),
+        EntryKind::Silent => Some(Possession::Unknown),
+        EntryKind::Caches if !is_detailed(view, entry) => Some(Possession::Cached),
+        EntryKind::Caches | EntryKind::Waits => None,
+    }
+}
+
 impl Graph {
     pub(crate) fn new(view: ResourceView) -> Self {
         let is_queued = |entry: &Entry| entry.kind == EntryKind::Waits && entry.order.is_some();
@@ -199,15 +209,9 @@ impl Graph {
         let mut holders: Vec<GraphHolder> = Vec::new();
         let mut caches = view.omitted_caches as usize;
         for (position, entry) in entries {
-            let has = match entry.kind {
-                EntryKind::Holds => Possession::Held,
-                EntryKind::Silent => Possession::Unknown,
-                EntryKind::Caches => Possession::Cached,
-                EntryKind::Waits => continue,
-            };
-            if has == Possession::Cached && is_detailed(&view, entry) {
+            let Some(has) = possession_of(&view, entry) else {
                 continue;
-            }
+            };
 
             let asked_for = if has == Possession::Held && !has_seen_recall(&view, entry) {
                 recalled_through(&view, entry)
