@@ -22,7 +22,7 @@ pub(crate) struct LockArgs {
     /// Hold one of the N permits of the semaphore NAME, so that up to N commands run concurrently.
     /// All users must pass the same N. Permits can share a token, so they cannot fence writes
     #[arg(long, value_name = "N", value_parser = parse_permits)]
-    #[arg(conflicts_with_all = ["shared", "mode", "lock_type", "file"])]
+    #[arg(conflicts_with_all = ["shared", "mode", "lock_type", "file", "standby"])]
     pub(crate) permits: Option<NonZeroU64>,
     /// Print no message while waiting, or if a lock is busy or the wait times out
     #[arg(short, long)]
@@ -33,7 +33,7 @@ pub(crate) struct LockArgs {
     /// Treat the names as local files or directories and lock them without a server. The locks
     /// interoperate with flock and fcntl locks. Without a command, lock the open descriptor FD
     /// until it is closed
-    #[arg(long, conflicts_with_all = ["mode", "lock_type", "label", "lease", "no_reclaim_on_exit"])]
+    #[arg(long, conflicts_with_all = ["mode", "lock_type", "label", "standby", "lease", "no_reclaim_on_exit"])]
     pub(crate) file: bool,
     #[command(flatten)]
     pub(crate) files: FileLockArgs,
@@ -94,7 +94,7 @@ fn parse_permits(text: &str) -> Result<NonZeroU64, &'static str> {
 
 /// The flags that are valid only with `--file`.
 #[derive(Args, Debug)]
-#[group(requires = "file", conflicts_with_all = ["permits", "mode", "lock_type", "label", "lease", "no_reclaim_on_exit"])]
+#[group(requires = "file", conflicts_with_all = ["permits", "mode", "lock_type", "label", "standby", "lease", "no_reclaim_on_exit"])]
 pub(crate) struct FileLockArgs {
     /// With --file, take only a flock(2) lock, as flock does. Use this if the command locks the
     /// file with fcntl(2), as SQLite does

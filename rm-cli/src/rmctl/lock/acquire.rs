@@ -325,7 +325,10 @@ async fn ask(
     };
     // Without a label, prefetched credit would be taken on the fast path, whose holds do not report
     // their mode to other clients.
-    let request = request.label(label.unwrap_or_default());
+    let mut request = request.label(label.unwrap_or_default());
+    if wanted.1.standby {
+        request = request.standby();
+    }
     Ok(Guards::ReadWrite(request.await?, mode))
 }
 

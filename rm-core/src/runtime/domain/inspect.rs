@@ -322,7 +322,8 @@ impl<T: ResourceType> AnyInspect for Table<T> {
             }
 
             resource.with_owner(|owner| {
-                for waiting in owner.waiting().filter(is_request) {
+                let requests = owner.waiting().filter(is_request);
+                for waiting in requests.filter(|waiting| !waiting.is_standby()) {
                     let entry = waiting_entry(resource, &waiting, longest.now, names);
                     longest.add(LongWait {
                         type_id: self.kind_id(),

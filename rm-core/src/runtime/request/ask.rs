@@ -40,6 +40,10 @@ pub struct Options {
     /// The request's distributed trace context. With `None`, the context comes from the
     /// process-wide [source](crate::runtime::trace::set_source).
     pub trace: Option<TraceContext>,
+    /// Whether the request is expected to wait indefinitely. Metrics and the lists of contended
+    /// locks omit such a request. The option does not affect the grant.
+    #[doc(hidden)]
+    pub is_standby: bool,
 }
 
 impl<L> Ask<L> {

@@ -139,6 +139,10 @@ impl<T: ResourceType> Resource<T> {
             inner.slots.join(token, transaction.state());
         }
 
+        if (ask.options.as_ref()).is_some_and(|options| options.is_standby) {
+            note = note.into_standby();
+        }
+
         let mut order = self.context.next_order(Class::New, ask.priority());
         if let Some(transaction) = transaction {
             note = note.part_of(transaction.state().born);

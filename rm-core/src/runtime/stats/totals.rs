@@ -19,7 +19,8 @@ pub struct Totals {
     pub resources: u64,
     /// The number of local holds.
     pub holds: u64,
-    /// The number of requests waiting at this node.
+    /// The number of requests waiting at this node, without the standbys and watchers of roles and
+    /// groups.
     pub waiting: u64,
     /// The number of loans to debtors.
     pub loans: u64,
@@ -55,7 +56,7 @@ pub struct Totals {
     /// The age of the oldest local hold, or zero if there is none. All fast-path holders of a
     /// resource count as one hold, which starts when the fast path is opened.
     pub oldest_hold: Duration,
-    /// How long the oldest waiting request on this node has waited, or zero if there is none.
+    /// How long the oldest of the [`waiting`](Self::waiting) requests has waited, or zero if there is none.
     pub oldest_wait: Duration,
 }
 
