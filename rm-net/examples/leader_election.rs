@@ -2,17 +2,16 @@
 //!
 //! Run it with `cargo run -p rm-net --example leader_election`.
 //!
-//! The part to copy is [`candidate`]. A candidate requests the write lock and is the leader while
-//! its guard is valid:
+//! The part to copy is [`candidate`]. A candidate campaigns for a role, and is the leader until its
+//! term is revoked:
 //!
 //! - **The fencing token is the leader's term number.** It increases with each leader. Every
 //!   command from a leader carries its term, and receivers reject lower terms. A leader that was
 //!   replaced while it was suspended therefore has no effect.
-//! - **The waiters are the followers.** They wait in a queue and need no notification, because the
-//!   next one is simply granted the lock.
-//! - **A leader steps down by dropping its guard,** and the next one takes over immediately. A
+//! - **The other candidates are standbys.** They wait in a queue, and the first one is elected next.
+//! - **A leader steps down by dropping its term,** and the next one takes over immediately. A
 //!   leader that dies is replaced when its lease expires. A leader that is cut off or suspended
-//!   learns of the loss through `lost` and requests the lock again.
+//!   learns of the loss through `revoked` and campaigns again.
 //!
 //! The rest of the file runs a scenario with three processes. The first leader is killed, the
 //! second is suspended past its lease, and the third is asked to exit.
@@ -35,26 +34,22 @@ const LEASE: Duration = Duration::from_secs(1);
 /// Runs as a candidate until the process is asked to exit.
 async fn candidate(name: &str, address: &str) -> Result<(), Failure> {
     let client = Client::from_env().name(name).endpoint(address).await?;
-    let office = client.rw_lock("scheduler/leader");
-    let end = wait_for_exit_request();
-    tokio::pin!(end);
-    loop {
-        let leader = tokio::select! {
-            leader = office.write().label("candidate") => leader?,
-            () = &mut end => break,
-        };
-        println!("{name} leads, term {}", leader.fence());
-        tokio::select! {
-            () = lead(leader.fence()) => {}
-            why = leader.lost() => {
-                println!("{name} is no longer the leader: {why}");
-                continue; // it may be elected again
-            }
-            () = &mut end => {
-                println!("{name} steps down");
-                break; // dropping the guard elects the next leader
+    let role = client.role("scheduler/leader");
+    let campaign = async {
+        while let Some(term) = role.campaign(name).await? {
+            println!("{name} leads, term {}", term.fence());
+            tokio::select! {
+                () = lead(term.fence()) => {}
+                () = term.revoked() => println!("{name} is no longer the leader"),
             }
         }
+        Ok::<(), Failure>(())
+    };
+
+    // Canceling the campaign drops the term, which elects the next leader.
+    tokio::select! {
+        ended = campaign => ended?,
+        () = wait_for_exit_request() => println!("{name} exits"),
     }
     client.close().await;
     Ok(())

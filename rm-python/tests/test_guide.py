@@ -1,4 +1,4 @@
-"""The example program and every program in the Python guide and the recipes."""
+"""The example program and every program in the guides that use Python."""
 
 import re
 import sys
@@ -10,7 +10,7 @@ from processes import finish, python, running
 
 PACKAGE = Path(__file__).parent.parent
 GUIDES = PACKAGE.parent / "docs/guides"
-GUIDE = (GUIDES / "python.md").read_text() + (GUIDES / "recipes.md").read_text()
+GUIDE = "".join((GUIDES / page).read_text() for page in ["python.md", "recipes.md", "roles.md"])
 
 
 def blocks(language):

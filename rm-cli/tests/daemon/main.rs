@@ -22,6 +22,8 @@ mod refusals;
 mod releases;
 mod rules;
 mod service;
+#[cfg(feature = "http")]
+mod standbys;
 #[cfg(feature = "tls-ring")]
 mod tls;
 #[cfg(target_os = "linux")]

@@ -1,8 +1,8 @@
-//! Runs the systemd unit of the leader recipe.
+//! Runs the systemd unit of the guide to leaders.
 
 use crate::site::SimulatedSite;
 
-const RECIPES: &str = include_str!("../../../docs/guides/recipes.md");
+const GUIDE: &str = include_str!("../../../docs/guides/roles.md");
 
 /// The number of stops. A duplicate signal would abort only some cleanups.
 const STOPS: usize = 20;
@@ -19,7 +19,7 @@ fn stopping_the_unit_of_a_leader_lets_its_cleanup_finish() {
     let Some(site) = SimulatedSite::boot_one_host() else {
         return;
     };
-    let (_, block) = RECIPES.split_once("```ini\n").expect("a unit");
+    let (_, block) = GUIDE.split_once("```ini\n").expect("a unit");
     let (unit, _) = block.split_once("```").expect("the end of the unit");
     site.run(&format!(
         "echo '{unit}' >/etc/systemd/system/scheduler.service

@@ -15,6 +15,8 @@ mod messages;
 mod objects;
 #[cfg(feature = "objects")]
 mod operations;
+#[cfg(feature = "etcd")]
+mod roles;
 mod shell;
 
 use std::time::Duration;

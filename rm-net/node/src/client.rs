@@ -11,11 +11,13 @@ pub use self::builder::{ClientBuilder, ConnectRequest};
 use self::model::ModelClient;
 use crate::context::NodeContext;
 use crate::context::locks::lock_constructors;
+use crate::context::runtime_clock::is_paused;
 use crate::error::{ConnectError, InspectError};
 #[cfg(feature = "txn")]
 use crate::objects::ObjectClient;
 #[cfg(feature = "txn")]
 use crate::objects::operation::PendingBegins;
+use crate::sys::executor::Executor;
 use crate::upstream::cluster_sessions::ClusterSessions;
 use crate::upstream::supervisor::ClientPhase;
 
@@ -223,6 +225,25 @@ impl Client {
                  the call behind a trait"
             ),
         }
+    }
+
+    /// Returns the executor for background tasks. Returns `None` if they must run on the caller's
+    /// runtime, because its clock is simulated.
+    pub(crate) fn task_executor(&self) -> Option<&Executor> {
+        match &self.backend {
+            ClientBackend::Network(sessions) => Some(&sessions.context.executor),
+            ClientBackend::InProcess(context) if !is_paused() => Some(&context.executor),
+            ClientBackend::InProcess(_) | ClientBackend::Model(_) => None,
+        }
+    }
+
+    /// Returns `true` if the client borrows from a real server.
+    pub(crate) const fn has_server(&self) -> bool {
+        matches!(self.backend, ClientBackend::Network(_))
+    }
+
+    pub(crate) const fn is_in_model(&self) -> bool {
+        matches!(self.backend, ClientBackend::Model(_))
     }
 
     /// Returns the client's domain, which contains its resources of all types.

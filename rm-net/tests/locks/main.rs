@@ -11,6 +11,7 @@ mod fragmented_credit;
 mod level_mismatch;
 mod many_ranges;
 mod recipes;
+mod roles;
 mod several_locks;
 #[cfg(target_os = "linux")]
 mod signals;

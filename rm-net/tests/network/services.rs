@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use rm_net::{AcquireError, Client, ConnectError, Node};
-use rm_test_support::net::{Cluster, within};
+use rm_test_support::net::within;
 
 const LEASE: Duration = Duration::from_secs(600);
 
@@ -94,38 +94,6 @@ async fn denied_conversion_claims_a_cycle_only_with_proof() {
         assert!(matches!(error, AcquireError::WouldDeadlock { .. }));
         assert!(error.to_string().starts_with(start), "{error}");
     }
-}
-
-#[tokio::test]
-async fn leader_of_the_recipe_steps_down_in_a_graceful_shutdown() {
-    const STEP_DOWN: &str =
-        "while leader.wanted().await.is_ok_and(|waiter| !waiter.is_shutdown) {}";
-    assert!(include_str!("../../../docs/guides/recipes.md").contains(STEP_DOWN));
-
-    let cluster = Cluster::start().await;
-    let (client, other) = (cluster.client("a").await, cluster.client("b").await);
-    let leader = client.rw_lock("leader").write_owned().await.expect("free");
-    let follower = tokio::spawn(other.rw_lock("leader").write_owned().into_future());
-    within("the follower waits", leader.wanted())
-        .await
-        .expect("held");
-
-    let campaign = async move {
-        while leader
-            .wanted()
-            .await
-            .is_ok_and(|waiter| !waiter.is_shutdown)
-        {}
-    };
-    let shutdown = within("the shutdown", client.shut_down_gracefully(LEASE));
-    let ((), report) = tokio::join!(biased; campaign, shutdown);
-    assert!(report.is_complete);
-    assert!(
-        within("the handover", follower)
-            .await
-            .expect("no panic")
-            .is_ok()
-    );
 }
 
 #[tokio::test(start_paused = true)]

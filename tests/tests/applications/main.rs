@@ -12,3 +12,4 @@ mod models;
 mod paths;
 mod read_cache;
 mod resize;
+mod roles;

@@ -71,7 +71,7 @@ impl RuntimeClock {
 }
 
 /// Returns `true` if tokio's clock stands still while the system clock advances.
-fn is_paused() -> bool {
+pub(crate) fn is_paused() -> bool {
     let (before, system) = (Instant::now(), std::time::Instant::now());
     while system.elapsed().is_zero() {}
     Instant::now() == before

@@ -20,6 +20,7 @@ mod incarnation;
 mod notifications;
 mod outages;
 mod relays;
+mod roles;
 mod semaphores;
 mod standalone;
 mod trio;

@@ -9,6 +9,7 @@ mod cluster;
 mod packets;
 pub mod process;
 mod raw;
+mod replica;
 
 use std::fmt::Debug;
 use std::future::ready;
@@ -30,6 +31,7 @@ pub use self::packets::{
     RW, all, credit, give_back, grant, hello, item, order, unsupported_welcome, want, welcome,
 };
 pub use self::raw::Raw;
+pub use self::replica::{Replica, elect, until_balanced, until_leader, until_observed};
 pub use crate::process::TIMEOUT;
 
 /// The lease of a standalone server. Even its first renewal is due after [`TIMEOUT`], so a wait

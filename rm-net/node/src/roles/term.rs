@@ -1,0 +1,160 @@
+//! The ownership of a role or a shard.
+
+use std::ops::Deref;
+use std::time::Duration;
+
+use rm_core::id::{ResourceKey, TypeId};
+use rm_core::runtime::{Fenced, LossSignal};
+use rm_process::ProcessBound;
+use rm_rwlock::{LostReason, OwnedWriteGuard};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::tasks::Task;
+
+/// The ownership of a role or a shard. Dropping the term releases its write lock.
+///
+/// Work until [`revoked`](Self::revoked) completes, and pass [`fence`](Self::fence) to the storage
+/// that you write to. A paused owner can resume after it was replaced, and only the storage can
+/// reject its writes.
+#[derive(Debug)]
+#[must_use = "dropping the term releases the role or shard"]
+pub struct Term {
+    /// The task that announces a leader. It is declared first, so that it ends before the release.
+    _announcer: Task,
+    guard: OwnedWriteGuard,
+    signals: ProcessBound<Signals>,
+}
+
+#[derive(Debug)]
+struct Signals {
+    /// Whether the owner should keep the lock even if it is wanted. Closing the channel revokes the
+    /// term.
+    is_assigned: watch::Receiver<bool>,
+    /// Records the revocation for all callers, because `wanted` notifies only one of them.
+    revoked: CancellationToken,
+}
+
+impl Term {
+    pub(super) fn new(
+        guard: OwnedWriteGuard,
+        is_assigned: watch::Receiver<bool>,
+        announcer: Task,
+    ) -> Self {
+        let signals = Signals {
+            is_assigned,
+            revoked: CancellationToken::new(),
+        };
+        Self {
+            _announcer: announcer,
+            guard,
+            signals: ProcessBound::new(signals),
+        }
+    }
+
+    /// Returns the fencing token, which is higher than that of each earlier owner of the same role
+    /// or shard.
+    #[must_use]
+    pub const fn fence(&self) -> u64 {
+        self.guard.fence()
+    }
+
+    /// Returns `true` if the lock is still held according to this client's clock.
+    #[must_use]
+    #[track_caller]
+    pub fn is_valid(&self) -> bool {
+        self.guard.is_valid()
+    }
+
+    /// Returns how long the term remains valid if its lease is not renewed. See
+    /// [`Guard::valid_for`](rm_rwlock::Guard::valid_for).
+    #[must_use]
+    pub fn valid_for(&self) -> Option<Duration> {
+        self.guard.valid_for()
+    }
+
+    /// Waits until the lock is lost, and returns the reason. This method is cancel safe.
+    pub async fn lost(&self) -> LostReason {
+        self.guard.lost().await
+    }
+
+    /// Returns a future that completes when the term is lost or dropped.
+    pub(super) fn loss_signal(&self) -> LossSignal {
+        self.guard.loss_signal()
+    }
+
+    /// Waits until the owner should finish its work and drop the term.
+    ///
+    /// A term is revoked in these cases:
+    ///
+    /// - Its lock is lost.
+    /// - The client shuts down gracefully.
+    /// - The shard is assigned to another member, which is waiting for it.
+    /// - The shard's [`Member`](super::Member) is dropped or has failed.
+    /// - The leader cannot announce itself to watchers.
+    ///
+    /// Except in the first case, the lock stays held until you drop the term, so you can still
+    /// flush. Any number of tasks can wait, and later calls complete immediately. This method is
+    /// cancel safe.
+    pub async fn revoked(&self) {
+        if ProcessBound::is_inherited(&self.signals) {
+            return;
+        }
+
+        let mut is_assigned = self.signals.is_assigned.clone();
+        loop {
+            // Keep an unassigned shard until it is wanted, because the views of members can differ.
+            let may_yield = !*is_assigned.borrow_and_update();
+            if may_yield && self.guard.is_wanted() {
+                break;
+            }
+
+            let continues = tokio::select! {
+                biased;
+                () = self.signals.revoked.cancelled() => false,
+                changed = is_assigned.changed() => changed.is_ok(),
+                waiter = self.guard.wanted() => waiter.is_ok_and(|waiter| !waiter.is_shutdown),
+            };
+            if !continues {
+                break;
+            }
+        }
+        self.signals.revoked.cancel();
+    }
+}
+
+impl Fenced for Term {
+    fn fencing(&self) -> (TypeId, &ResourceKey, u64) {
+        self.guard.fencing()
+    }
+}
+
+/// The ownership of one shard of a group. It dereferences to its [`Term`].
+#[derive(Debug)]
+#[must_use = "dropping the shard releases it"]
+pub struct Shard {
+    pub(super) index: usize,
+    pub(super) term: Term,
+}
+
+impl Shard {
+    /// Returns the shard's number, which is less than the group's number of shards.
+    #[must_use]
+    pub const fn index(&self) -> usize {
+        self.index
+    }
+}
+
+impl Deref for Shard {
+    type Target = Term;
+
+    fn deref(&self) -> &Term {
+        &self.term
+    }
+}
+
+impl Fenced for Shard {
+    fn fencing(&self) -> (TypeId, &ResourceKey, u64) {
+        self.term.fencing()
+    }
+}
