@@ -36,6 +36,8 @@ pub(crate) enum Part {
     Http,
     /// A read cache, compared with a Redis GET; needs redis-server, and runs only if named
     Cache,
+    /// Roles and groups, compared with etcd's election; needs etcd, and runs only if named
+    Roles,
 }
 
 impl Part {
@@ -64,6 +66,7 @@ impl Part {
             Self::Neighbors => build_with_rmd(workspace, "rm-neighbors", &[]),
             Self::Http => build_with_rmd(workspace, "rm-http", &[]),
             Self::Cache => build_with_rmd(workspace, "rm-cache", &[]),
+            Self::Roles => build_with_rmd(workspace, "rm-roles", &[]),
         }?
         .run(report)
     }
@@ -72,8 +75,8 @@ impl Part {
 const NO_VALGRIND: &str =
     "instructions per operation, as valgrind is missing (on Debian: apt-get install valgrind)";
 
-/// Runs the given benchmarks. If none is given, runs all except `Restarts`, which is slow, and
-/// those that need root or Redis.
+/// Runs the given benchmarks. If none is given, runs all except `Restarts` and `Roles`, which are
+/// slow, and those that need root or Redis.
 pub(crate) fn run(
     workspace: &Workspace,
     parts: &[Part],
@@ -82,7 +85,7 @@ pub(crate) fn run(
     let is_asked = |part: &&Part| {
         let is_left_out = matches!(
             part,
-            Part::Faults | Part::Restarts | Part::Http | Part::Cache
+            Part::Faults | Part::Restarts | Part::Http | Part::Cache | Part::Roles
         );
         parts.contains(part) || (parts.is_empty() && !is_left_out)
     };
