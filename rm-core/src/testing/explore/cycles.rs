@@ -71,9 +71,23 @@ impl World {
             let state = &self.clients[place.client];
             state.phase == Phase::Waiting && state.step() == place.step + 1
         };
-        let takes_turns = plan.clients[client].precedence == Precedence::InTurn;
+        let script = &plan.clients[client];
+        let is_conversion = |step: &Step<_>| matches!(step, Step::Convert { .. });
+        let takes_turns =
+            script.precedence == Precedence::InTurn && script.steps.iter().any(is_conversion);
         let oldest = oldest.filter(|place| takes_turns && self.is_quiet() && is_waiting(place));
         self.clients[client].arrived_behind = oldest.map(|place| place.client as u8);
+    }
+
+    /// Returns this state without the records of [`note_arrival`](Self::note_arrival), if it has
+    /// any. They depend on the order of independent steps, and change no behavior.
+    pub(super) fn without_arrivals(&self) -> Option<Self> {
+        let has_records = (self.clients.iter()).any(|client| client.arrived_behind.is_some());
+        let mut plain = has_records.then(|| self.clone())?;
+        for client in &mut plain.clients {
+            client.arrived_behind = None;
+        }
+        Some(plain)
     }
 
     /// Checks that the conversion of `client`, which is being granted, has waited its turn.

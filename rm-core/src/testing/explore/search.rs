@@ -113,11 +113,8 @@ fn depth_first<T: ResourceType>(plan: &Plan<T>, limits: Limits) -> Result<Visite
     let mut seen = Identities::default();
     let mut on_path = Identities::default();
     let mut stack: Vec<Frame> = Vec::new();
-    // The initial state has no messages in flight.
-    let mut visited = Visited {
-        quiet: 1,
-        ..Visited::default()
-    };
+    let mut quiet = Identities::default();
+    let mut visited = Visited::default();
     let fail = |stack: &[Frame], states, fault| Found {
         path: path_of(stack),
         cycle: Vec::new(),
@@ -159,7 +156,10 @@ fn depth_first<T: ResourceType>(plan: &Plan<T>, limits: Limits) -> Result<Visite
             .check(&world, &actions)
             .map_err(|fault| fail(&stack, seen.len(), fault))?;
         visited.deepest = visited.deepest.max(stack.len());
-        visited.quiet += u64::from(world.is_quiet());
+        if world.is_quiet() {
+            let plain = world.without_arrivals();
+            quiet.insert(plain.map_or(identity, |plain| mover.identity(&plain)));
+        }
         if let Err(fault) = limits.check(seen.len(), stack.len()) {
             return Err(fail(&stack, seen.len(), fault));
         }
@@ -167,6 +167,9 @@ fn depth_first<T: ResourceType>(plan: &Plan<T>, limits: Limits) -> Result<Visite
         stack.push(Frame::new(world, identity, actions));
     }
     visited.states = seen.len() as u64;
+
+    // The initial state has no messages in flight either.
+    visited.quiet = 1 + quiet.len() as u64;
     Ok(visited)
 }
 
