@@ -51,6 +51,12 @@ pub(super) fn may_have_successor(node: &Node, args: &Rmd) -> bool {
     args.agent && node.can_hand_over()
 }
 
+/// Maximum time for which a stopping server accepts returns of idle credit that keep arriving.
+///
+/// A stop in the middle of those returns loses their values. The server grants locks meanwhile, so
+/// the limit only needs to be below the 30 s after which Kubernetes kills a process.
+pub(super) const COLLECTION_TIMEOUT: Duration = Duration::from_secs(25);
+
 /// Returns `true` if the node is a standalone server whose holders keep their locks in a restart.
 pub(super) fn keeps_locks_in_restart(args: &Rmd) -> bool {
     // The locks of `libdlm` programs are held by this process itself.
@@ -62,8 +68,8 @@ pub(super) fn keeps_locks_in_restart(args: &Rmd) -> bool {
 }
 
 /// Takes back the idle credit of a standalone server's clients, without waiting for holders. Gives
-/// up after `within`, or when another signal arrives.
-pub(super) async fn collect_idle_credit(node: &Node, within: Duration, signals: &mut Signals) {
+/// up after [`COLLECTION_TIMEOUT`], or when another signal arrives.
+pub(super) async fn collect_idle_credit(node: &Node, signals: &mut Signals) {
     let collected = async {
         if node.collect_idle_credit().await {
             // A complete shutdown makes the stop clean, even though clients are connected.
@@ -72,7 +78,7 @@ pub(super) async fn collect_idle_credit(node: &Node, within: Duration, signals: 
         }
     };
     tokio::select! {
-        _ = tokio::time::timeout(within, collected) => {}
+        _ = tokio::time::timeout(COLLECTION_TIMEOUT, collected) => {}
         _ = signals.next() => {}
     }
 }

@@ -111,20 +111,6 @@ async fn stop_is_clean_if_clients_only_cache() {
 }
 
 #[tokio::test]
-async fn values_and_counters_survive_more_idle_loans_than_are_saved() {
-    let mut server = Server::start(&[]);
-    let client = connect_with(&server.address, "leader", long_cache).await;
-    let term = client.rw_lock("leader").write_owned().await.expect("free");
-    write_state(&client).await;
-    drop(hold_many(&client).await);
-
-    // The state must survive however many loans return in time.
-    server.restart();
-    assert_state_is_kept(&server).await;
-    assert!(term.is_valid());
-}
-
-#[tokio::test]
 async fn values_and_counters_survive_more_held_locks_than_are_saved() {
     let mut server = Server::start(&[]);
     let client = connect_with(&server.address, "holder", long_cache).await;
@@ -136,4 +122,21 @@ async fn values_and_counters_survive_more_held_locks_than_are_saved() {
     assert_state_is_kept(&server).await;
     let other = connect(&server.address, "other").await;
     assert!(other.rw_lock("0").try_write().await.is_err());
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn values_and_counters_survive_more_idle_loans_than_are_saved() {
+        let mut server = Server::start(&[]);
+        let client = connect_with(&server.address, "leader", long_cache).await;
+        let term = client.rw_lock("leader").write_owned().await.expect("free");
+        write_state(&client).await;
+        drop(hold_many(&client).await);
+
+        server.restart();
+        assert_state_is_kept(&server).await;
+        assert!(term.is_valid());
+    }
 }

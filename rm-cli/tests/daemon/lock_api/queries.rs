@@ -63,20 +63,6 @@ fn crowd_of_readers_hides_no_waiting_writer() {
 }
 
 #[test]
-fn tree_has_a_doubt_if_a_crowd_does_not_fit_in_an_answer() {
-    let (server, api, _dir) = start(&[]);
-    let doubts = || objects(&server.run(&["--json", "tree"]))[0]["doubts"].clone();
-    api.hold(&json!({"name": "a", "mode": "read"}));
-    assert_eq!(doubts(), json!([]));
-
-    for number in 0..300 {
-        api.hold(&json!({"name": "a", "mode": "read", "label": number.to_string()}));
-    }
-    let doubt = "not all nodes that use or cache 'a' could be listed";
-    assert_eq!(doubts(), json!([doubt]));
-}
-
-#[test]
 fn crowd_below_a_path_hides_no_reader_of_that_path() {
     let (server, api, _dir) = start(&[]);
     read_many_paths(&api);
@@ -112,4 +98,23 @@ fn crowd_below_a_path_leaves_its_other_children_free() {
 
     let output = server.run(&["wait", "-w60", "--type=path", "data/x"]);
     assert_eq!(code(&output), Some(0), "{output:?}");
+}
+
+mod timed {
+    use super::*;
+
+    /// All holds must begin within the lease of the first.
+    #[test]
+    fn tree_has_a_doubt_if_a_crowd_does_not_fit_in_an_answer() {
+        let (server, api, _dir) = start(&[]);
+        let doubts = || objects(&server.run(&["--json", "tree"]))[0]["doubts"].clone();
+        api.hold(&json!({"name": "a", "mode": "read"}));
+        assert_eq!(doubts(), json!([]));
+
+        for number in 0..300 {
+            api.hold(&json!({"name": "a", "mode": "read", "label": number.to_string()}));
+        }
+        let doubt = "not all nodes that use or cache 'a' could be listed";
+        assert_eq!(doubts(), json!([doubt]));
+    }
 }
