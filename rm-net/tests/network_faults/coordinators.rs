@@ -507,32 +507,32 @@ async fn mutual_tls_works_and_untrusted_certificates_are_reported() {
     assert!(problem.contains("certificate"), "{problem}");
 }
 
-#[tokio::test]
-async fn idle_nodes_send_about_four_writes_per_membership_lease() {
-    let Some(etcd) = Etcd::start() else { return };
-    let nodes: [Node; 8] = cluster(&etcd).await;
-    let membership = LeaseTerms::default().member_length();
-    let counted = || etcd.metric("grpc_server_handled_total{");
-    let (before, began) = (counted(), now());
-    sleep(2 * membership).await;
-    let (requests, duration) = (counted() - before, now().since(began));
-    let rate = requests / duration.as_secs_f64();
-    let expected = 4.0 * nodes.len() as f64 / membership.as_secs_f64();
-    println!(
-        "{} nodes: {rate:.1} requests per second, including {expected:.1} heartbeats",
-        nodes.len()
-    );
-    assert!(rate < expected * 1.2, "{rate} requests per second");
-    let views: Vec<_> = nodes.iter().map(|node| node.state().view).collect();
-    assert!(
-        views.windows(2).all(|pair| pair[0] == pair[1]),
-        "{:?}",
-        views[0].as_deref().map(View::epoch)
-    );
-}
-
 mod timed {
     use super::*;
+
+    #[tokio::test]
+    async fn idle_nodes_send_about_four_writes_per_membership_lease() {
+        let Some(etcd) = Etcd::start() else { return };
+        let nodes: [Node; 8] = cluster(&etcd).await;
+        let membership = LeaseTerms::default().member_length();
+        let counted = || etcd.metric("grpc_server_handled_total{");
+        let (before, began) = (counted(), now());
+        sleep(2 * membership).await;
+        let (requests, duration) = (counted() - before, now().since(began));
+        let rate = requests / duration.as_secs_f64();
+        let expected = 4.0 * nodes.len() as f64 / membership.as_secs_f64();
+        println!(
+            "{} nodes: {rate:.1} requests per second, including {expected:.1} heartbeats",
+            nodes.len()
+        );
+        assert!(rate < expected * 1.2, "{rate} requests per second");
+        let views: Vec<_> = nodes.iter().map(|node| node.state().view).collect();
+        assert!(
+            views.windows(2).all(|pair| pair[0] == pair[1]),
+            "{:?}",
+            views[0].as_deref().map(View::epoch)
+        );
+    }
 
     #[tokio::test]
     async fn unresponsive_member_is_evicted_after_about_m_and_rejoins_with_new_registration() {
