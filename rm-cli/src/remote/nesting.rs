@@ -36,7 +36,7 @@ pub(crate) fn nested_name(base: &str) -> Option<String> {
 pub(crate) fn is_inside(inner: &str, outer: &str, boot: Boot) -> bool {
     let tags = inner
         .strip_suffix(')')
-        .and_then(|it| it.rsplit_once(OPENING));
+        .and_then(|rest| rest.rsplit_once(OPENING));
     let outer = outer.split_once(OPENING).map_or(outer, |(base, _)| base);
     let (Some((_, tags)), Some((_, process))) = (tags, outer.rsplit_once('/')) else {
         return false;
@@ -56,7 +56,7 @@ fn enclosing_calls() -> Vec<String> {
         return Vec::new();
     }
 
-    let is_tag = |word: &&str| word.chars().all(|it| it == '#' || it.is_ascii_hexdigit());
+    let is_tag = |word: &&str| word.chars().all(|c| c == '#' || c.is_ascii_hexdigit());
     let calls = env::var(CALLS).unwrap_or_default();
     let tags = calls.split_whitespace().filter(is_tag);
     tags.take(DEPTH_MAX).map(String::from).collect()

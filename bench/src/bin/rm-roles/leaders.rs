@@ -37,7 +37,7 @@ fn hand_over(rounds: u8, endpoint: &str, watchers: usize, watched: &str) -> Meas
     for number in 0..watchers {
         workers.add("watch", &format!("w{number}"), watched)?;
     }
-    workers.settle(Instant::now(), |it| it.all_see(watchers, "c0"))?;
+    workers.settle(Instant::now(), |state| state.all_see(watchers, "c0"))?;
 
     let mut times = Handovers::default();
     for round in 1..=rounds {
@@ -47,7 +47,7 @@ fn hand_over(rounds: u8, endpoint: &str, watchers: usize, watched: &str) -> Meas
 
         let start = Instant::now();
         workers.stop(&format!("c{}", round - 1))?;
-        let seen = workers.settle(start, |it| it.all_see(watchers, &successor))?;
+        let seen = workers.settle(start, |state| state.all_see(watchers, &successor))?;
         let elected = workers.acquisitions.last().ok_or("no leader")?;
         times.elected.push(*elected - start);
         times.seen.push(seen);

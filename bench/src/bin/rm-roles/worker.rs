@@ -71,7 +71,10 @@ async fn act(client: &Client, words: &[String]) {
         }
         _ => {
             let watch = client.role(NAME).watch();
-            report(name, watch, |it| it.map_or("none".into(), |it| it.label)).await;
+            report(name, watch, |leader| {
+                leader.map_or("none".into(), |peer| peer.label)
+            })
+            .await;
         }
     }
 }

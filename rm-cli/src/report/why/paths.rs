@@ -157,9 +157,13 @@ impl Path {
     /// Returns the index of the youngest lock transaction in a deadlock, whose request is denied
     /// automatically. Returns `None` if the path is no deadlock or a request has no transaction.
     pub(crate) fn youngest(&self) -> Option<usize> {
+        if !self.is_deadlock() {
+            return None;
+        }
+
         let born = self.links.iter().map(|link| link.wait.transaction);
         let born: Vec<_> = born.collect::<Option<_>>()?;
-        let latest = born.iter().max().filter(|_| self.is_deadlock())?;
+        let latest = born.iter().max()?;
         born.iter().position(|one| one == latest)
     }
 

@@ -61,7 +61,7 @@ impl Fleet {
 #[expect(clippy::print_stderr, reason = "the seed reproduces a failure")]
 fn shards_have_one_owner_while_members_stop_die_and_pause_during_a_failover() {
     let seed =
-        std::env::var("RM_SEED").map_or_else(|_| fastrand::u64(..), |it| it.parse().unwrap());
+        std::env::var("RM_SEED").map_or_else(|_| fastrand::u64(..), |seed| seed.parse().unwrap());
     eprintln!("RM_SEED={seed}");
     let mut random = fastrand::Rng::with_seed(seed);
 

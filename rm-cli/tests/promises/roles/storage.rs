@@ -80,8 +80,11 @@ impl Storage {
         let mut loads = BTreeMap::from_iter(members.iter().map(|&member| (member, 0)));
         for (index, shard) in &state.shards {
             let terms = shard.terms.values().filter(|term| !term.is_dropped);
-            let owners =
-                Vec::from_iter(terms.map(|it| &*it.owner).filter(|it| members.contains(it)));
+            let owners = Vec::from_iter(
+                terms
+                    .map(|term| &*term.owner)
+                    .filter(|owner| members.contains(owner)),
+            );
             match owners[..] {
                 [owner] if shard.writer.as_deref() == Some(owner) => {
                     *loads.entry(owner).or_default() += 1;
