@@ -199,9 +199,9 @@ impl ClusterSessions {
     }
 
     /// Returns the advertised address of a member, unless it is the only member.
-    pub(crate) fn address(&self, root: Option<RootId>) -> Option<String> {
+    fn address(&self, root: RootId) -> Option<String> {
         let view = self.newest.borrow().clone()?;
-        let member = view.member(root?)?;
+        let member = view.member(root)?;
         (view.members().len() > 1).then(|| member.address.clone())
     }
 
@@ -486,8 +486,7 @@ impl ClusterSessions {
             }
             members.entry(root).or_insert_with(|| {
                 let left = CancellationToken::new();
-                // Reach a sole member through the configured endpoints, regardless of its
-                // advertised address.
+                // The advertised address of a sole member may be unreachable from here.
                 let endpoints = if is_only {
                     self.endpoints().to_vec()
                 } else {

@@ -247,13 +247,7 @@ impl Supervisor {
         is_first: bool,
         backoff: &mut Backoff,
     ) -> Attempt {
-        // An agent may start after its clients. The first session ends the search.
-        if self.creditor.is_none()
-            && self.member.is_none()
-            && let Some(endpoints) = self.cluster.rediscover()
-        {
-            self.endpoints = endpoints;
-        }
+        self.update_endpoints();
 
         let endpoint = rotation.advance(&self.endpoints);
         let mut overtaken = pin!(self.overtaken(is_first));
@@ -307,6 +301,19 @@ impl Supervisor {
             }
         };
         self.check_standalone(&endpoint, end, rotation).await
+    }
+
+    fn update_endpoints(&mut self) {
+        if let Some(root) = self.root() {
+            return self.cluster.update_endpoints(root, &mut self.endpoints);
+        }
+
+        // An agent may start after its clients. The first session ends the search.
+        if self.creditor.is_none()
+            && let Some(endpoints) = self.cluster.rediscover()
+        {
+            self.endpoints = endpoints;
+        }
     }
 
     /// Returns the member that this supervisor connects to, if any.
@@ -582,12 +589,6 @@ impl Supervisor {
         if self.member.is_none() && handler.member.is_some() {
             self.member.clone_from(&handler.member);
             self.phase = handler.phase.clone();
-            if let Some(address) = self
-                .cluster
-                .address(handler.member.as_ref().map(|member| member.root))
-            {
-                self.endpoints = vec![address];
-            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Tests in which a root server crashes. Its records of loans are lost, so its debtors report the
 //! credit that they hold to the next root.
 
+use rm_net::NodeBuilder;
 use rm_rwlock::LostReason;
 use rm_test_support::net::{POLL_INTERVAL, assert_no_panics, connect, now, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
@@ -197,6 +198,59 @@ async fn client_whose_only_endpoint_died_uses_addresses_from_the_view() {
     assert!(client.is_connected() && guard.is_valid());
     drop(write(&client, &lock).await);
     assert!(guard.is_valid());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_reaches_an_unlisted_member_that_restarts_alone() {
+    let Some(mut trio) = Trio::empty(LEASE) else {
+        return;
+    };
+    let proxy = Proxy::bind().await.expect("a port");
+    let start_unlisted = async |trio: &mut Trio| {
+        let advertise = |builder: NodeBuilder| builder.advertise(&proxy.endpoint);
+        trio.join_with("c", advertise).await;
+        proxy.lead_to(&trio.endpoint("c"));
+        trio.until_members().await;
+    };
+    trio.join("a").await;
+    start_unlisted(&mut trio).await;
+    let client = trio.client("h", "a").await;
+    let guard = write(&client, &trio.lock_of("c")).await;
+    trio.kill("a").await;
+    trio.until_known_to(&client).await;
+    drop(guard);
+
+    trio.kill("c").await;
+    start_unlisted(&mut trio).await;
+
+    assert!(write(&client, "x").await.is_valid());
+}
+
+/// The only member of a cluster is reached through the client's endpoint. After the cluster has
+/// grown, that endpoint may lead to another member.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_reaches_a_formerly_sole_member_at_its_advertised_address() {
+    let Some(mut trio) = Trio::empty(LEASE) else {
+        return;
+    };
+    trio.join("a").await;
+    trio.until_members().await;
+    let balancer = Proxy::to(&trio.endpoint("a")).await;
+    let client = connect(&balancer.endpoint, "h").await;
+    trio.kill("a").await;
+    trio.join("c").await;
+    balancer.lead_to(&trio.endpoint("c"));
+    drop(write(&client, "x").await);
+
+    trio.join("b").await;
+    trio.until_members().await;
+    trio.until_known_to(&client).await;
+    balancer.lead_to(&trio.endpoint("b"));
+    balancer.forget();
+
+    let lock = client.rw_lock(trio.lock_of("c"));
+    let is_granted = async { while lock.write().await.is_err() {} };
+    within("the lock is granted", is_granted).await;
 }
 
 /// All members crash and restart. They lose all records of loans, but etcd keeps the epoch.

@@ -40,6 +40,27 @@ impl ClusterSessions {
             .await
     }
 
+    /// Updates the addresses at which a supervisor opens its sessions with the member `root`.
+    ///
+    /// The borrower's own endpoints serve only while that member is alone. Even then, they may
+    /// name only the servers that are down, so the advertised address follows them.
+    pub(crate) fn update_endpoints(&self, root: RootId, endpoints: &mut Vec<String>) {
+        let newest = self.newest.borrow().clone();
+        let Some(view) = newest.filter(|view| !view.is_standalone()) else {
+            return;
+        };
+        let Some(member) = view.member(root) else {
+            return;
+        };
+
+        if view.members().len() > 1 {
+            endpoints.clear();
+        }
+        if !endpoints.contains(&member.address) {
+            endpoints.push(member.address.clone());
+        }
+    }
+
     /// Shows each renewed certificate to the server at `endpoint`, which would otherwise keep warning
     /// about the old one. The session's own connection stays open, in case the server rejects the
     /// new certificate. Never returns.

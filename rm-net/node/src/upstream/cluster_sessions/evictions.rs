@@ -23,7 +23,7 @@ impl ClusterSessions {
         sleep(POLL_INTERVAL).await;
 
         let roots: Vec<_> = self.sessions().keys().copied().collect();
-        let advertised = roots.iter().filter_map(|&root| self.address(Some(root)));
+        let advertised = roots.iter().filter_map(|&root| self.address(root));
         let addresses: BTreeSet<_> = advertised.chain(self.endpoints().to_vec()).collect();
 
         // One task for each address, so that a dead address does not delay the others.
