@@ -2,6 +2,7 @@
 
 use rm_core::id::TypeId;
 use rm_core::resource::ResourceType as _;
+use rm_rwlock::RwLockType;
 use rm_types::{PathType, SemaphoreType};
 
 use crate::io::output::escape_text;
@@ -35,8 +36,9 @@ impl Usage<'_> {
 
     /// Describes a conversion, as in "waits to convert to write".
     pub(crate) fn converts(self) -> String {
-        match self.mode {
-            "" => "waits to convert its hold".into(),
+        match (self.type_id, self.mode) {
+            (_, "") => "waits to convert its hold".into(),
+            (PathType::ID, "IntentWrite") => "waits to upgrade a path below it".into(),
             _ => format!("waits to convert to {}", self.brief()),
         }
     }
@@ -60,6 +62,7 @@ impl Usage<'_> {
         match (self.type_id, mode) {
             (PathType::ID, "IntentRead") => "to read a path below it".into(),
             (PathType::ID, "IntentWrite") => "to write a path below it".into(),
+            (RwLockType::ID, "upgradable") => "to read with the right to upgrade".into(),
             (PathType::ID, "Read" | "Write") => format!("to {}", mode.to_lowercase()),
             _ if mode.starts_with(char::is_uppercase) => format!("in {}", self.brief()),
             _ if self.has_amount_in_mode() => format!("for {}", self.brief()),
@@ -103,6 +106,12 @@ mod tests {
     fn each_type_has_a_readable_phrase() {
         for (type_id, mode, amount, expected) in [
             (1, "read", "", "holds it to read"),
+            (
+                1,
+                "upgradable",
+                "",
+                "holds it to read with the right to upgrade",
+            ),
             (2, "use", "3 permits", "holds 3 permits"),
             (2, "use", "", "holds permits"),
             (3, "write", "bytes 0..10", "holds it to write bytes 0..10"),
