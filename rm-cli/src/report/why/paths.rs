@@ -185,6 +185,8 @@ type Name = (TypeId, ResourceKey);
 /// The state of a path search, including the graphs fetched so far.
 struct PathSearch<'a> {
     servers: &'a mut Servers,
+    /// The queried resource.
+    start: Name,
     waits: Vec<LongWait>,
     graphs: HashMap<Name, Option<Graph>>,
     paths: Vec<Path>,
@@ -211,6 +213,7 @@ pub(crate) async fn follow(servers: &mut Servers, start: &Graph) -> Result<Vec<P
     let graphs = HashMap::from([(name.clone(), Some(start.clone()))]);
     let mut search = PathSearch {
         servers,
+        start: name.clone(),
         waits,
         graphs,
         paths: Vec::new(),
@@ -221,8 +224,18 @@ pub(crate) async fn follow(servers: &mut Servers, start: &Graph) -> Result<Vec<P
         search.go_on(&name, &holder, &mut way).await?;
     }
     let mut paths = search.paths;
-    // List facts before hints, and cycles before the paths that lead into them.
-    paths.sort_by_key(|path| (!path.is_deadlock(), !path.is_confirmed(), !path.is_cycle));
+    // List facts before hints, and cycles before the paths that lead into them. A cycle through
+    // the queried resource precedes other cycles.
+    paths.sort_by_key(|path| {
+        let is_elsewhere = path.links.iter().all(|link| link.held != start.key);
+        let is_deadlock = path.is_deadlock();
+        (
+            !is_deadlock,
+            !path.is_confirmed(),
+            !path.is_cycle,
+            is_elsewhere,
+        )
+    });
     paths.truncate(PATHS_MAX);
     Ok(paths)
 }
@@ -287,7 +300,11 @@ impl PathSearch<'_> {
         if waits.iter().any(is_confirmed) {
             waits.retain(is_confirmed);
         }
-        waits.sort_by_key(|(wait, _)| wait.label != holder.label);
+
+        // The limits of the search must not hide a cycle through the queried resource.
+        let is_for_start =
+            |wait: &LongWait| (wait.type_id, &wait.key) == (self.start.0, &self.start.1);
+        waits.sort_by_key(|(wait, _)| (wait.label != holder.label, !is_for_start(wait)));
         waits
     }
 
@@ -411,6 +428,7 @@ mod tests {
         });
         let mut search = PathSearch {
             servers: &mut servers,
+            start: name(0),
             waits: waits.collect(),
             graphs: numbers
                 .map(|number| (name(number), Some(graph(number))))

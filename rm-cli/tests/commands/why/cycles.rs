@@ -65,6 +65,24 @@ async fn two_elections_with_different_winners_are_no_deadlock() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cycle_through_the_queried_lock_comes_first() {
+    let daemon = Daemon::start();
+    let (a, b) = two_clients(&daemon).await;
+    let names = Vec::from_iter((0..20).map(|number| format!("x{number}")));
+    let mut guards = vec![b.rw_lock("y").write_owned().await.expect("free")];
+    for name in &names {
+        guards.push(a.rw_lock(name).write_owned().await.expect("free"));
+        wait(&daemon, &b, name, "");
+    }
+    wait(&daemon, &a, "y", "");
+
+    for name in ["x0", "x19"] {
+        let told = until_why(&daemon, name, |told| told["paths"][0]["perhaps"] == true);
+        assert_eq!(told["paths"][0]["links"][0]["holds"], name, "{told}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn task_is_not_said_to_wait_for_the_request_of_another() {
     let daemon = Daemon::start();
     let (a, b) = two_clients(&daemon).await;
