@@ -67,6 +67,6 @@ mod socket;
 mod space;
 mod threads;
 
-#[path = "../../rm-dlm/src/packet.rs"]
+#[path = "../../dlm/src/packet.rs"]
 #[expect(dead_code, unreachable_pub, reason = "the daemon uses the rest")]
 mod packet;

@@ -115,7 +115,7 @@ def boot(world, system, repository, programs, *machines):
 
 def copy_repository(repository, programs, copy):
     """Copies the files that packaging/debian/build needs, with programs that are already built."""
-    for folder in ["packaging", "docs", "rm-libdlm/include"]:
+    for folder in ["packaging", "docs", "extras/libdlm/include"]:
         shutil.copytree(repository / folder, copy / folder)
     for file in ["README.md", "CHANGELOG.md", "LICENSE-MIT", "LICENSE-APACHE"]:
         shutil.copy(repository / file, copy)

@@ -51,9 +51,9 @@ const AREAS: [(Group, &[&str]); 7] = [
             "rm-core/src/session",
             "rm-core/src/testing",
             "rm-core/tests/verify",
-            "rm-dlm",
+            "extras/dlm",
             "rm-net/examples",
-            "rm-txn",
+            "extras/txn",
             "rm-types",
             "tests/integrations/examples",
             "tests/src",
@@ -91,7 +91,7 @@ const AREAS: [(Group, &[&str]); 7] = [
             "rm-net/node",
             "rm-net/tests",
             "rm-net/wire",
-            "rm-txn/src",
+            "extras/txn/src",
             "tests/chaos",
             "tests/support",
             "tests/tests/crowds.rs",
@@ -106,8 +106,8 @@ const AREAS: [(Group, &[&str]); 7] = [
             "docs/guides/python.md",
             "rm-cli/*dlm*",
             "rm-cli/src/rmd/http/locks",
-            "rm-dlm",
-            "rm-libdlm",
+            "extras/dlm",
+            "extras/libdlm",
             "rm-net/node/src/internal",
             "rm-python",
             "tests/support",
@@ -158,7 +158,7 @@ const AREAS: [(Group, &[&str]); 7] = [
             "loom-tests/src",
             "packaging/Containerfile",
             "rm-cli/tests/platforms",
-            "rm-file",
+            "extras/file",
             "rm-net/node",
             "rm-process",
             "tests/portable",
@@ -246,7 +246,7 @@ fn changed_groups(root: &Path, base: &str) -> Result<Vec<Group>, String> {
         ];
         git(root, &search).is_ok()
     };
-    let sources = changed_files(&["rm-*.rs"])?;
+    let sources = changed_files(&["extras/*.rs", "rm-*.rs"])?;
     for (group, condition) in CONDITIONS {
         if !groups.contains(&group) && sources.iter().any(|file| has_condition(file, condition)) {
             groups.push(group);

@@ -44,6 +44,6 @@ mod space;
 #[path = "../../src/threads.rs"]
 mod threads;
 
-#[path = "../../../rm-dlm/src/packet.rs"]
+#[path = "../../../dlm/src/packet.rs"]
 #[expect(dead_code, unreachable_pub, reason = "the daemon uses the rest")]
 mod packet;

@@ -23,7 +23,7 @@ pub enum Library {
 /// A folder that contains both libraries under their installed names.
 static INSTALLED: LazyLock<TempDir> = LazyLock::new(|| {
     let folder = tempfile::tempdir().expect("a directory");
-    for (file, package) in [("libdlm", "rm-libdlm"), ("libdlm_lt", "rm-libdlm/lt")] {
+    for (file, package) in [("libdlm", "extras/libdlm"), ("libdlm_lt", "extras/libdlm/lt")] {
         let library = built::library(package, &format!("{file}.so"));
         let installed = folder.path().join(format!("{file}.so.3"));
         // The folder outlives each test process, so avoid a copy.
@@ -64,7 +64,7 @@ impl Library {
                 Self::NoThreads => "-DLT",
             })
             .arg("-I")
-            .arg(package.join("../../rm-libdlm/include"))
+            .arg(package.join("../../extras/libdlm/include"))
             .arg(package.join("c").join(source))
             .arg(self.path())
             .arg("-o")
