@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use rm_core::fake::FakeHost;
 use rm_core::id::{Boot, Incarnation, NodeId, PeerId, ResourceKey};
+use rm_core::item::Item;
 use rm_core::owner::{Owner, Settings};
 use rm_core::policy::Policy;
 use rm_core::runtime::{Acquire, Ask, Domain, DomainSettings, Handle, Held, Host, Role};
-use rm_core::session::packet::Item;
 use rm_core::time::Time;
 
 use crate::by_hand::ByHand;

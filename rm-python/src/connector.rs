@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use futures_util::future::join;
 use pyo3::prelude::*;
 use rm_core::id::{BadName, TypeId};
+use rm_core::lease::{LEASE_MAX, LEASE_MIN};
 use rm_core::modes::{DeclaredType, ModeDescription, ModeTable};
 use rm_core::resource::FIRST_CUSTOM_ID;
-use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
 use rm_node::internal::mask_password;
 use rm_node::{Address, Client, ConnectError};
 

@@ -8,9 +8,9 @@ use pyo3::types::PyDict;
 use rm_core::error::LostReason;
 use rm_core::id::ResourceKey;
 use rm_core::runtime::AcquireError;
-use rm_core::session::packet::RefuseCode;
 use rm_node::{ConnectError, TlsError};
 use rm_process::escape_text;
+use rm_protocol::session::packet::RefuseCode;
 
 use self::exceptions::{Closed, InvalidArgument, Lost, NotAllowed, Refused, Timeout};
 pub(crate) use self::exceptions::{Inherited, Unavailable, UsageError};

@@ -11,9 +11,9 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Instant;
 
 use rm_core::id::{Incarnation, PeerId};
+use rm_core::item::Item;
 use rm_core::owner::Settings;
 use rm_core::runtime::{AcquireError, Domain, DomainSettings, Host, Role};
-use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_process::{ProcessLocal, Unpoisoned as _};
 

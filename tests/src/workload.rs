@@ -10,11 +10,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use rm_core::effect::{Effect, Effects};
 use rm_core::id::{
     Boot, Class, Incarnation, LoanId, NodeId, Order, PeerId, ResourceKey, Stamp, Token,
 };
 use rm_core::message::Message;
+use rm_core::owner::effect::{Effect, Effects};
 use rm_core::owner::{Owner, Request, Settings};
 use rm_core::policy::{Decisions, Policy};
 use rm_core::resource::ResourceType;

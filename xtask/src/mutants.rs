@@ -38,6 +38,7 @@ lto = "off"
 opt-level = 1
 package.rm-dlm.codegen-units = 256
 package.rm-node.codegen-units = 256
+package.rm-protocol.codegen-units = 256
 package.rm-types.codegen-units = 256
 package.rm-wire.codegen-units = 256
 

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
 
-use rm_core::session::SharedReader;
 use rm_core::sync::Mutex;
 use rm_loom::check::{Bound, check};
 use rm_loom::engine::{block_on, join, thread};
+use rm_protocol::session::SharedReader;
 
 /// A connection whose packets are numbers.
 #[derive(Default)]

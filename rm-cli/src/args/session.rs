@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
+use rm_core::lease::{LEASE_MAX, LEASE_MIN};
 
 use super::parse::parse_duration;
 

@@ -6,8 +6,8 @@
 use std::process::ExitCode;
 use std::{fmt, io};
 
-use rm_core::session::packet::RefuseCode;
 use rm_node::error::{ConnectError, InspectError, StartError};
+use rm_protocol::session::packet::RefuseCode;
 use rm_rwlock::AcquireError;
 
 /// The exit code of a program.

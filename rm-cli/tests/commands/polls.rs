@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rm_core::inspect::Query;
-use rm_core::session::packet::Body;
+use rm_protocol::session::packet::Body;
 use rm_test_support::cli::{Daemon, rmctl};
 use rm_test_support::net::Raw;
 use rm_test_support::process::{Running, code, finish, stderr};

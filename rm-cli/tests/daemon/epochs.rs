@@ -1,9 +1,9 @@
 //! Tests of the epochs that a standalone server enters after a restart.
 
 use rm_core::id::Stamp;
-use rm_core::session::packet::{Body, Hello, Packet};
 use rm_core::view::View;
 use rm_net::frame::PacketCodec;
+use rm_protocol::session::packet::{Body, Hello, Packet};
 use rm_test_support::cli::Daemon;
 use rm_test_support::net::{Raw, connect, hello, within};
 use rm_test_support::proxy::Proxy;

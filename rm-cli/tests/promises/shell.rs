@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use rm_core::session::packet::{Body, RefuseCode};
+use rm_protocol::session::packet::{Body, RefuseCode};
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, RMCTL, rmctl};
 use rm_test_support::net::Raw;

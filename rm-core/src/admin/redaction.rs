@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use super::packet::Item;
 use crate::access::{Action, Identity, PATH_ROOT, PATH_TYPE, Rules};
 use crate::id::{Note, ResourceKey, TypeId};
 use crate::inspect::Answer;
+use crate::item::Item;
 use crate::message::Message;
 
 /// Returns `true` if `mode` is the name that servers use for an intention lock on `path`. On the

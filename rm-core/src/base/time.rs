@@ -58,7 +58,8 @@ impl fmt::Display for Time {
 }
 
 /// Returns `duration` in nanoseconds, saturating at `u64::MAX` (584 years).
-pub(crate) const fn saturating_nanos(duration: Duration) -> u64 {
+#[doc(hidden)]
+pub const fn saturating_nanos(duration: Duration) -> u64 {
     let nanos = duration.as_nanos();
     if nanos > u64::MAX as u128 {
         u64::MAX

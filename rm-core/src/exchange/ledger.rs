@@ -105,7 +105,7 @@ pub enum LoanHolder {
 
 impl LoanHolder {
     /// Returns a holder that matches no process, so that its loans can only expire.
-    pub(crate) fn none() -> Self {
+    pub fn none() -> Self {
         Self::Party(Incarnation::default())
     }
 }

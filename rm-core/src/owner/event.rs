@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::{Conversion, Owner, Request};
-use crate::effect::Effects;
 use crate::error::{LostReason, PeerMisbehaved};
 use crate::id::{Order, PeerId, Token};
 use crate::ledger::Opening;
 use crate::message::Message;
+use crate::owner::effect::Effects;
 use crate::resource::ResourceType;
 use crate::time::Time;
 

@@ -30,8 +30,8 @@ use crate::handover::list_log::{ListLog, Reader};
 use crate::handover::lists::BorrowerEntry;
 use crate::handover::summary::{NameSummary, PATTERNS_MAX};
 use crate::id::{Incarnation, PeerId, ResourceKey};
+use crate::item::Item;
 use crate::message::Message;
-use crate::session::packet::Item;
 use crate::time::Time;
 use crate::view::RootId;
 
@@ -41,7 +41,7 @@ const RECENT_LEASES: u32 = PATTERNS_MAX as u32 + 1;
 
 /// This member's borrower list.
 #[derive(Debug, Default)]
-pub(crate) struct OwnList {
+pub struct OwnList {
     listings: BTreeMap<PeerId, ListedSession>,
     /// The listed sessions of each process. A session may start before its predecessor has ended.
     sessions: BTreeSet<(Incarnation, PeerId)>,
@@ -196,14 +196,14 @@ impl OwnList {
 
     /// Starts a view, in which the list is not announced yet. Queues all held messages, and returns
     /// the debtors to flush.
-    pub(crate) fn adopt(&mut self, host: &dyn Host, lease: Duration) -> BTreeSet<PeerId> {
+    pub fn adopt(&mut self, host: &dyn Host, lease: Duration) -> BTreeSet<PeerId> {
         self.lease = lease;
         self.log = None;
         self.release(host, u64::MAX)
     }
 
     /// Starts sending the list to `readers`, unless it is already announced.
-    pub(crate) fn begin(&mut self, readers: impl Iterator<Item = (RootId, Reader)>) {
+    pub fn begin(&mut self, readers: impl Iterator<Item = (RootId, Reader)>) {
         if self.log.is_none() {
             let parties: BTreeSet<_> = self.sessions.iter().map(|&(party, _)| party).collect();
             let initial = parties
@@ -214,13 +214,13 @@ impl OwnList {
     }
 
     /// Returns the replication state, if the list is announced.
-    pub(crate) const fn log(&mut self) -> Option<&mut ListLog> {
+    pub const fn log(&mut self) -> Option<&mut ListLog> {
         self.log.as_mut()
     }
 
     /// Records that member `from` has all changes before `next`. Queues the messages that waited for
     /// those changes, and returns the debtors to flush.
-    pub(crate) fn on_ack(&mut self, host: &dyn Host, from: RootId, next: u64) -> BTreeSet<PeerId> {
+    pub fn on_ack(&mut self, host: &dyn Host, from: RootId, next: u64) -> BTreeSet<PeerId> {
         let Some(log) = &mut self.log else {
             return BTreeSet::new();
         };
@@ -245,17 +245,18 @@ impl OwnList {
     }
 
     /// Returns the time since which the oldest widening has waited for an acknowledgment.
-    pub(crate) fn unrecorded_since(&self) -> Option<Time> {
+    pub fn unrecorded_since(&self) -> Option<Time> {
         self.unrecorded.front().map(|widening| widening.at)
     }
 
-    pub(crate) fn next_review(&self) -> Option<Time> {
+    /// Returns the time at which the next review is due.
+    pub fn next_review(&self) -> Option<Time> {
         self.reviews.first().map(|&(at, _)| at)
     }
 
     /// Returns the next session whose summary should be compared with the ledgers. Only one review
     /// may be in progress.
-    pub(crate) fn begin_review(&mut self, now: Time) -> Option<PeerId> {
+    pub fn begin_review(&mut self, now: Time) -> Option<PeerId> {
         while self.next_review()? <= now {
             let (_, peer) = self.reviews.pop_first()?;
             let listing = self.listings.get_mut(&peer)?;
@@ -278,7 +279,7 @@ impl OwnList {
 
     /// Narrows the summary of a session to its recent names and to the resources in `used`, which
     /// include every loan that the ledgers had during the review.
-    pub(crate) fn finish_review(&mut self, now: Time, peer: PeerId, used: &[ResourceKey]) {
+    pub fn finish_review(&mut self, now: Time, peer: PeerId, used: &[ResourceKey]) {
         let Some(listing) = self.listings.get_mut(&peer) else {
             return;
         };

@@ -11,9 +11,9 @@ use std::sync::atomic::AtomicUsize;
 
 use crate::deadlock::Probe;
 use crate::id::{Incarnation, PeerId};
+use crate::item::Item;
 use crate::message::Message;
 use crate::runtime::Host;
-use crate::session::packet::Item;
 use crate::sync::{AtomicU64, Mutex, Ordering};
 use crate::time::Time;
 

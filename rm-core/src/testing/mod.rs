@@ -21,13 +21,7 @@
 
 pub mod cluster;
 mod compatibility;
-#[doc(hidden)]
-pub mod coordinator;
-#[doc(hidden)]
-pub mod deadlocks;
 pub mod explore;
-#[doc(hidden)]
-pub mod failover;
 #[doc(hidden)]
 pub mod faulty;
 pub mod history;
@@ -35,7 +29,8 @@ pub mod laws;
 #[doc(hidden)]
 pub mod quiet;
 pub mod random;
-pub(crate) mod render;
+#[doc(hidden)]
+pub mod render;
 pub mod script;
 pub mod simulate;
 pub mod trial;
@@ -100,7 +95,8 @@ pub fn work(f: impl FnOnce()) -> usize {
 
 /// Returns the key of the resource used in explorations and simulations. A type under test must
 /// have the same total credit for every key.
-pub(crate) fn any_key() -> ResourceKey {
+#[doc(hidden)]
+pub fn any_key() -> ResourceKey {
     ResourceKey::new(b"any").expect("the name is a valid resource key")
 }
 

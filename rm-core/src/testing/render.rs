@@ -8,7 +8,7 @@ use crate::message::{Message, Steps};
 use crate::value::Value;
 
 /// Formats a message. `name` maps a request's ordering key to the request's name.
-pub(crate) fn of_message<C: Debug, L: Debug>(
+pub fn of_message<C: Debug, L: Debug>(
     message: &Message<C, L>,
     name: &dyn Fn(&Order) -> String,
 ) -> String {

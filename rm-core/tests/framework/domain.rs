@@ -11,6 +11,7 @@ use rm_core::credit::Opaque;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
 use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, ResourceKey, Stamp, TypeId, Version};
+use rm_core::item::Item;
 use rm_core::message::{Grant, Message, Steps, Want};
 use rm_core::owner::Settings;
 use rm_core::policy::{Decision, Policy};
@@ -19,7 +20,6 @@ use rm_core::runtime::{
     Acquire, AcquireError, Ask, Domain, DomainSettings, GracefulShutdown, Handle, Held, Host,
     LeaseDeadline, Role, Scope, ShutdownBlockerKind, ShutdownReport, WaitMode,
 };
-use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_core::value::Value;
 use rm_core::view::{Member, MemberState, View};

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::cluster::{Adopted, Lender, Route};
 use rm_core::fake::FakeHost;
 use rm_core::runtime::Domain;
-use rm_core::session::packet::Body;
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
+use rm_protocol::cluster::{Adopted, Lender, Route};
+use rm_protocol::session::packet::Body;
 
 use self::cluster::{names_at, want};
 use crate::single_node;

@@ -22,10 +22,10 @@ use rm_core::deadlock::Probe;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeNetwork;
 use rm_core::id::{Boot, Incarnation, NodeId, PeerId, ResourceKey};
+use rm_core::item::Item;
 use rm_core::owner::Settings;
 use rm_core::policy::Policy;
 use rm_core::runtime::{Domain, DomainSettings, Handle, Host, LeaseDeadline, Role};
-use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 

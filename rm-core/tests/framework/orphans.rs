@@ -6,17 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use rm_core::cluster::borrower::BorrowerSession;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
 use rm_core::id::{LoanId, PeerId};
+use rm_core::item::{Item, OrphanRenewal};
 use rm_core::message::{Claimed, Message};
 use rm_core::owner::Settings;
 use rm_core::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
-use rm_core::session::TerminationReason;
-use rm_core::session::packet::{Item, OrphanRenewal};
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
+use rm_protocol::cluster::borrower::BorrowerSession;
+use rm_protocol::session::TerminationReason;
 use rm_rwlock::RwLockType;
 
 use crate::net::Woken;

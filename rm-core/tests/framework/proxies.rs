@@ -5,9 +5,9 @@ use std::sync::Arc;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
 use rm_core::id::PeerId;
+use rm_core::item::Item;
 use rm_core::owner::Settings;
 use rm_core::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
-use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::RwLockType;
 

@@ -10,11 +10,11 @@ use rm_core::credit::Classes;
 use rm_core::credit::Opaque;
 use rm_core::fake::FakeHost;
 use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, ResourceKey, Stamp, Version};
+use rm_core::item::Item;
 use rm_core::message::{Grant, Message, Steps, Want};
 use rm_core::owner::Settings;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Domain, DomainSettings, Handle, Held, Host, LeaseDeadline, Role};
-use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLockType};
 

@@ -12,13 +12,13 @@ use std::sync::Arc;
 
 use rm_core::access::Access;
 use rm_core::credit::Credit as _;
-use rm_core::effect::{Effect, Effects};
 use rm_core::error::LostReason;
 use rm_core::id::{
     Boot, Class, Incarnation, LoanId, NodeId, Order, PeerId, ResourceKey, Stamp, Token,
 };
 use rm_core::ledger::{Ledger, LoanHolder, Opening};
 use rm_core::message::Message;
+use rm_core::owner::effect::{Effect, Effects};
 use rm_core::owner::{Origin, Owner, Request, Settings};
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType as _;

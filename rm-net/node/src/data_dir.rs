@@ -43,11 +43,11 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
-use rm_core::cluster::SavedLedgers;
 use rm_core::id::{Incarnation, ResourceKey};
-use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
+use rm_core::lease::{LEASE_MAX, LEASE_MIN};
 use rm_core::view::{Ancestors, Origin};
 use rm_process::FixedPath;
+use rm_protocol::cluster::SavedLedgers;
 use serde::{Deserialize, Serialize};
 
 pub use self::address_records::state_home;

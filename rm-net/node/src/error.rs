@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rm_core::id::BadName;
-use rm_core::session::packet::RefuseCode;
 use rm_process::escape_text;
+use rm_protocol::session::packet::RefuseCode;
 use thiserror::Error;
 
 use crate::address::AddressError;

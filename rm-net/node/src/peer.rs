@@ -33,15 +33,16 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 
 use rm_core::access::Identity;
-use rm_core::cluster::borrower::BorrowerSession;
 use rm_core::id::{Incarnation, PeerId};
+use rm_core::item::Item;
 use rm_core::message::Message;
 use rm_core::runtime::{LeaseDeadline, Quota};
-use rm_core::session::packet::{Body, Item, Packet};
-use rm_core::session::{DebtorSession, Queued, Session, SessionEffects, Window, WindowFull};
 use rm_core::sync::{Mutex, MutexGuard};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
+use rm_protocol::cluster::borrower::BorrowerSession;
+use rm_protocol::session::packet::{Body, Packet};
+use rm_protocol::session::{DebtorSession, Queued, Session, SessionEffects, Window, WindowFull};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use rm_core::inspect::Query;
+use rm_core::item::Item;
 use rm_core::message::Message;
-use rm_core::session::packet::{Body, Item};
 use rm_net::Client;
+use rm_protocol::session::packet::Body;
 use rm_test_support::net::{Raw, all, grant, item, welcome};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use rm_core::id::Stamp;
 use rm_core::message::Message;
-use rm_core::session::packet::Body;
 use rm_net::clock::stamp_now;
+use rm_protocol::session::packet::Body;
 use rm_test_support::net::{Cluster, Raw, all, connect, item, until, want, welcome};
 use tokio::net::TcpListener;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use rm_core::id::ResourceKey;
 use rm_core::message::Message;
-use rm_core::session::packet::{Body, Hello, Release};
 use rm_core::view::{Member, MemberState, View};
 use rm_net::{Client, ClientBuilder, Node};
+use rm_protocol::session::packet::{Body, Hello, Release};
 use rm_test_support::net::{Cluster, RW, Raw, all, grant, hello, item, until, welcome, within};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;

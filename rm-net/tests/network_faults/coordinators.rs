@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use rm_core::session::lease::{LEASE_DEFAULT, LeaseTerms};
+use rm_core::lease::{LEASE_DEFAULT, LeaseTerms};
 use rm_core::time::Time;
 use rm_core::view::{MemberState, View};
 use rm_net::clock::BootClock;

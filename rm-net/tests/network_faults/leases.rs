@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use rm_core::credit::Classes;
 use rm_core::id::LoanId;
+use rm_core::lease::LeaseTerms;
 use rm_core::message::{Claim, Message, Unclaimed};
-use rm_core::session::LeaseTerms;
-use rm_core::session::packet::Body;
 use rm_core::time::Time;
 use rm_net::{ClientBuilder, Node};
+use rm_protocol::session::packet::Body;
 use rm_rwlock::{LostReason, OwnedWriteGuard};
 use rm_test_support::net::process::Process;
 use rm_test_support::net::{

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use rm_core::message::Message;
-use rm_core::session::packet::{Body, Hello};
 use rm_net::Client;
+use rm_protocol::session::packet::{Body, Hello};
 use rm_rwlock::RwLock;
 use rm_test_support::net::{
     Cluster, POLL_INTERVAL, Raw, all, assert_no_panics, background_reads, connect, connect_with,

@@ -2,10 +2,11 @@
 //! server.
 
 use rm_core::id::ResourceKey;
+use rm_core::item::Item;
 use rm_core::message::{Message, Refusal};
-use rm_core::session::Ticket;
-use rm_core::session::packet::{Body, Hello, Item, RefuseCode};
 use rm_core::view;
+use rm_protocol::session::Ticket;
+use rm_protocol::session::packet::{Body, Hello, RefuseCode};
 use rm_test_support::net::{Cluster, LONG_LEASE, RW, credit, hello, item, undisturbed, want};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

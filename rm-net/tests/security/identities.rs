@@ -2,8 +2,8 @@
 //! IDs on Unix sockets.
 
 use rm_core::access::{Action, Rule, Rules};
-use rm_core::session::packet::RefuseCode;
 use rm_net::{Client, ConnectError, TlsConfig, TlsFiles};
+use rm_protocol::session::packet::RefuseCode;
 use rm_rwlock::AcquireError;
 use rm_test_support::net::{Cluster, within};
 use rm_test_support::pki::{CertificateAuthority, Good, Pki};

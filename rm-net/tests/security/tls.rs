@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use rm_core::inspect::{Answer, Query};
-use rm_core::session::packet::{Body, RefuseCode};
 use rm_net::{Client, ConnectError, Operator, StartError, TlsConfig, TlsFiles, Transport};
+use rm_protocol::session::packet::{Body, RefuseCode};
 use rm_test_support::net::{Cluster, Raw, assert_no_panics, until, within};
 use rm_test_support::pki::{CertificateAuthority, Good, Pki};
 use rm_test_support::proxy::{Cable, Proxy};

@@ -10,12 +10,13 @@ use rm_core::credit::Classes;
 use rm_core::credit::Opaque;
 use rm_core::id::{LoanId, Stamp, TypeId, Version};
 use rm_core::inspect::{Answer, Query};
+use rm_core::item::Item;
 use rm_core::message::{Message, Refusal};
-use rm_core::session::packet::{Body, Item, RefuseCode};
 use rm_core::value::{Value, ValueState};
 use rm_net::Operator;
 use rm_net::clock::stamp_now;
 use rm_net::frame::{FIRST_FRAME_BYTES_MAX, FRAME_BYTES_MAX};
+use rm_protocol::session::packet::{Body, RefuseCode};
 use rm_test_support::net::{
     Cluster, POLL_INTERVAL, TIMEOUT, all, credit, give_back, hello, item, order, undisturbed,
     until, want, within,

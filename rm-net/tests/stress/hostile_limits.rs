@@ -4,8 +4,9 @@
 
 use rm_core::id::Version;
 use rm_core::inspect::Query;
+use rm_core::item::Item;
 use rm_core::message::{Message, Refusal};
-use rm_core::session::packet::{Body, Item};
+use rm_protocol::session::packet::Body;
 use rm_rwlock::AcquireError;
 use rm_test_support::net::{
     Cluster, LEASE, RESOURCES_MAX, Raw, WINDOW_ITEMS, all, connect, credit, hello, item, text,

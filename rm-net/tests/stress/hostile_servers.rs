@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use rm_core::credit::Opaque;
 use rm_core::message::{Message, Want};
-use rm_core::session::packet::{Body, RefuseCode};
 use rm_net::{Client, ConnectError};
+use rm_protocol::session::packet::{Body, RefuseCode};
 use rm_test_support::net::{
     Raw, TIMEOUT, all, assert_no_panics, count_panics, credit, grant, item, text, until, welcome,
     within,

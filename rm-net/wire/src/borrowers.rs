@@ -3,10 +3,8 @@
 //! An absent entry or summary covers every name. Such values are omitted when they are sent.
 
 use bytes::Bytes;
-use rm_core::cluster::{
-    BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers, NameSummary, PATTERNS_MAX,
-    SummaryPattern,
-};
+use rm_core::handover::lists::{BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers};
+use rm_core::handover::summary::{NameSummary, PATTERNS_MAX, SummaryPattern};
 use rm_core::id::{Boot, Incarnation, NodeId};
 use rm_core::view::RootId;
 

@@ -18,7 +18,7 @@
 use std::io;
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
-use rm_core::session::packet::Packet;
+use rm_protocol::session::packet::Packet;
 use thiserror::Error;
 use tokio_util::codec::{Decoder, Encoder};
 
@@ -84,7 +84,7 @@ pub enum FrameError {
 /// ```
 /// use bytes::BytesMut;
 /// use rm_core::id::Stamp;
-/// use rm_core::session::packet::{Body, Packet};
+/// use rm_protocol::session::packet::{Body, Packet};
 /// use rm_wire::frame::PacketCodec;
 /// use tokio_util::codec::{Decoder, Encoder};
 ///

@@ -5,12 +5,11 @@
 
 use rm_core::id::{NodeId, Order, ResourceKey, TypeId};
 use rm_core::inspect::{
-    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, LIST_MAX, Query, ResourceView, StatusView,
-    Summary,
+    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, HoldQuery, LIST_MAX, Query, ResourceView,
+    StatusView, Summary,
 };
 use rm_core::modes::{ModeTable, TYPES_MAX, TypeDescription};
-use rm_core::runtime::HoldQuery;
-use rm_core::session::packet::Body;
+use rm_protocol::session::packet::Body;
 
 use super::limits::{self, COUNTERS_MAX, NAME_BYTES_MAX};
 use super::{WireError, generated as pb, members, message_in, message_out, top};

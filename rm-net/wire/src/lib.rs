@@ -9,7 +9,7 @@
 //! ```
 //! use bytes::BytesMut;
 //! use rm_core::id::Stamp;
-//! use rm_core::session::packet::{Body, Packet};
+//! use rm_protocol::session::packet::{Body, Packet};
 //!
 //! // A lease renewal.
 //! let packet = Packet {
@@ -58,7 +58,8 @@ use std::mem;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
-use rm_core::session::packet::{Body, Item, Packet};
+use rm_core::item::Item;
+use rm_protocol::session::packet::{Body, Packet};
 use smallvec::{SmallVec, smallvec};
 
 #[cfg(test)]
@@ -109,7 +110,7 @@ use self::generated as pb;
 /// ```
 /// use bytes::BytesMut;
 /// use rm_core::id::Stamp;
-/// use rm_core::session::packet::{Body, Packet};
+/// use rm_protocol::session::packet::{Body, Packet};
 ///
 /// let packet = Packet {
 ///     epoch: 1,

@@ -16,11 +16,11 @@ use rm_core::fake::FakeHost;
 use rm_core::id::{
     Boot, Class, Incarnation, LoanId, NodeId, Note, Order, PeerId, ResourceKey, Stamp, Version,
 };
+use rm_core::item::Item;
 use rm_core::message::{Grant, Message, Steps};
 use rm_core::owner::Settings;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
-use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::cluster::{Lender, MissingValues, ReportedLedger, SavedLedgers};
 use rm_core::credit::Classes;
+use rm_core::handover::history::MissingValues;
+use rm_core::handover::report::ReportedLedger;
 use rm_core::id::{LoanId, ResourceKey};
 use rm_core::ledger::Ledger;
 use rm_core::resource::ResourceType as _;
-use rm_core::session::packet::Body;
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, View};
+use rm_protocol::cluster::{Lender, SavedLedgers};
+use rm_protocol::session::packet::Body;
 use rm_types::SemaphoreType;
 use rm_types::doc::domain;
 

@@ -29,8 +29,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use rm_core::lease::LEASE_MIN;
 use rm_core::runtime::ResourceRef;
-use rm_core::session::lease::LEASE_MIN;
 use rm_net::{Client, ClientBuilder};
 use rm_rwlock::{AcquireError, Guard, LockMode, Mode as GuardMode, RwLockType};
 use rm_test_support::proxy::Proxy;

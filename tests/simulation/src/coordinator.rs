@@ -11,12 +11,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::coordination::{
+use rm_core::testing::random::Random;
+use rm_core::time::Time;
+use rm_protocol::coordination::{
     Answer, CONFIRMATION_LIMIT, Change, Compare, Key, RecordKey, Snapshot, Stored, Transaction,
 };
-use crate::time::Time;
-
-use super::random::Random;
 
 /// An in-memory key-value store with revisions and conditional transactions.
 #[derive(Clone, Debug, Default)]

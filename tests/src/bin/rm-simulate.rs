@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use rm_core::testing::failover::{Counts, Failure, Kind};
+use rm_simulation::failover::{Counts, Failure, Kind};
 use rm_tests::failover::Scenario;
 
 /// The parsed command-line options.

@@ -3,9 +3,9 @@
 
 use rm_core::credit::Units;
 use rm_core::resource::ResourceType;
-use rm_core::testing::deadlocks::{Explored, Lock, Names, Scenario, Task, Version, explore};
 use rm_dlm::{DlmType, Mode};
 use rm_rwlock::{RwCredit, RwLockType};
+use rm_simulation::deadlocks::{Explored, Lock, Names, Scenario, Task, Version, explore};
 use rm_types::{ByteRangeType, SemaphoreType};
 
 /// The state limit. Most scenarios have fewer states.

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use rm_core::effect::{Effect, Effects};
 use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, Stamp, Token};
+use rm_core::owner::effect::{Effect, Effects};
 use rm_core::owner::{Owner, Precedence, Request, Settings};
 use rm_core::policy::Policy;
 use rm_core::testing::explore::{Client, Explorer, Orders, Report, Tree};

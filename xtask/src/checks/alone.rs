@@ -9,13 +9,14 @@ use crate::report::Report;
 use crate::workspace::Workspace;
 
 /// The libraries that are checked with their default features, dependencies first.
-const LIBRARIES: [&str; 8] = [
+const LIBRARIES: [&str; 9] = [
     "rm-process",
     "rm-core",
     "rm-rwlock",
     "rm-types",
     "rm-dlm",
     "rm-file",
+    "rm-protocol",
     "rm-wire",
     // Only this step compiles the sample service without its feature `model`.
     "orders",

@@ -17,12 +17,13 @@ use crate::report::Report;
 use crate::workspace::Workspace;
 
 /// The crates that a client or its models link.
-const LIBRARIES: [&str; 10] = [
+const LIBRARIES: [&str; 11] = [
     "rm-core",
     "rm-dlm",
     "rm-net",
     "rm-node",
     "rm-process",
+    "rm-protocol",
     "rm-rwlock",
     "rm-txn",
     "rm-types",

@@ -1,4 +1,5 @@
-//! Checks that the core, the lock type crates and a minimal client depend only on allowed crates.
+//! Checks that the core, the protocol, the lock type crates and a minimal client depend only on
+//! allowed crates.
 //!
 //! The core performs no I/O. This is enforced by keeping runtimes, sockets, clocks and random
 //! number generators out of its dependencies. `rm-core/clippy.toml` forbids the standard library's
@@ -12,16 +13,8 @@ use crate::workspace::Workspace;
 
 /// All crates that the core may link, including transitive dependencies. A change that adds one
 /// must explain why the core remains free of I/O, time, randomness and hidden synchronization.
-const CORE: [&str; 19] = [
-    // `sha2` and its dependencies provide the one-way hash that binds a session to its process
-    // incarnation (`session/ticket.rs`). They only compute on bytes and detect CPU features.
-    "block-buffer",
-    "cfg-if",
-    "cpufeatures",
+const CORE: [&str; 11] = [
     "crossbeam-utils",
-    "crypto-common",
-    "digest",
-    "generic-array",
     // A hash table without a built-in hasher. The core supplies the hashes, so iteration order is
     // deterministic.
     "hashbrown",
@@ -31,19 +24,40 @@ const CORE: [&str; 19] = [
     // crate does no I/O unless its `path` feature is enabled, which would link `rustix` and fail
     // this check.
     "rm-process",
-    "sha2",
     "slab",
     "smallvec",
     "thiserror",
     "tracing",
     "tracing-core",
-    "typenum",
     "xxhash-rust",
+];
+
+/// The crates that `rm-protocol` and its users may link in addition to [`CORE`].
+///
+/// `sha2` and its dependencies provide the one-way hash that binds a session to its process
+/// incarnation (`session/ticket.rs`). They only compute on bytes and detect CPU features.
+const PROTOCOL: [&str; 9] = [
+    "block-buffer",
+    "cfg-if",
+    "cpufeatures",
+    "crypto-common",
+    "digest",
+    "generic-array",
+    "rm-protocol",
+    "sha2",
+    "typenum",
 ];
 
 /// The crates whose dependencies are restricted to the list in `CORE`. A lock type crate may depend
 /// on the core but not on the network layer.
-const PURE: [&str; 5] = ["rm-core", "rm-rwlock", "rm-types", "rm-dlm", "rm-txn"];
+const PURE: [&str; 6] = [
+    "rm-core",
+    "rm-protocol",
+    "rm-rwlock",
+    "rm-types",
+    "rm-dlm",
+    "rm-txn",
+];
 
 /// Additional allowed dependencies, as (crate, dependency) pairs.
 const EXTRA_LINKS: [(&str, &str); 4] = [
@@ -61,8 +75,8 @@ const EXTRA_LINKS: [(&str, &str); 4] = [
 /// The crate that a minimal client depends on.
 const LEAN_CLIENT: &str = "rm-net";
 
-/// The crates that a minimal client links in addition to [`CORE`]. Any other dependency belongs
-/// behind a feature.
+/// The crates that a minimal client links in addition to [`CORE`] and [`PROTOCOL`]. Any other
+/// dependency belongs behind a feature.
 const LEAN: [&str; 24] = [
     "bitflags",
     "bytes",
@@ -201,6 +215,7 @@ fn excess<'t>(package: &str, tree: &'t str) -> Vec<&'t str> {
             || name == "rm-core"
             || CORE.contains(&name)
             || EXTRA_LINKS.contains(&(package, name))
+            || (["rm-protocol", LEAN_CLIENT].contains(&package) && PROTOCOL.contains(&name))
             || (package == LEAN_CLIENT && LEAN.contains(&name))
     };
     names(tree)
@@ -217,6 +232,12 @@ mod tests {
     fn core_may_not_link_a_runtime() {
         let tree = "rm-core v0.1.0 (/x/rm-core)\nslab v0.4.12\ntokio v1.54.1\nmio v1.0.0\nslab v0.4.12 (*)\n";
         assert_eq!(excess("rm-core", tree), ["mio", "tokio"]);
+    }
+
+    #[test]
+    fn a_lock_type_may_not_link_the_protocol() {
+        let tree = "rm-rwlock v0.1.0\nrm-core v0.1.0\nrm-protocol v0.1.0\n";
+        assert_eq!(excess("rm-rwlock", tree), ["rm-protocol"]);
     }
 
     #[test]

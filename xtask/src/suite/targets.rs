@@ -28,8 +28,10 @@ pub(crate) const SERVERS: Selection = Selection(
 );
 
 /// The searches and simulations, which do not need the network layer.
-pub(crate) const SEARCHES: Selection =
-    Selection("-p rm-core -p rm-tests --no-default-features --features rm-core/testing");
+pub(crate) const SEARCHES: Selection = Selection(
+    "-p rm-core -p rm-protocol -p rm-simulation -p rm-tests --no-default-features \
+     --features rm-core/testing",
+);
 
 /// Two steps share this build, because `explore` and `simulate` each compile for minutes on one CPU.
 const SEARCH_TARGETS: &str = "--cargo-profile explore --test coordination --test deadlock_sim \
@@ -63,12 +65,12 @@ const TESTS: &[(Step, Runner, Selection, &str)] = {
     use Runner::{Cargo, Nextest};
     &[
         (Step::Tests, Cargo, LIBRARIES,
-            "-p rm-core --lib --test conformance --test rw_lock \
+            "-p rm-core -p rm-protocol --lib --test conformance --test rw_lock \
              -- --include-ignored --skip slow:: --skip stress::"),
         (Step::Tests, Cargo, LIBRARIES, "--doc"),
-        (Step::Libraries, Nextest("slow"), LIBRARIES, "-p rm-core --tests"),
+        (Step::Libraries, Nextest("slow"), LIBRARIES, "-p rm-core -p rm-protocol --tests"),
         (Step::Servers, Nextest("servers"), SERVERS, "--tests"),
-        (Step::Servers, Cargo, SERVERS, "-p rm-core --doc"),
+        (Step::Servers, Cargo, SERVERS, "-p rm-core -p rm-protocol --doc"),
         (Step::Faults, Nextest("waiting"), SERVERS, "--test network_faults --test promises"),
         (Step::Explore, Nextest("searches"), SEARCHES, SEARCH_TARGETS),
         (Step::Simulations, Nextest("simulations"), SEARCHES, SEARCH_TARGETS),
@@ -83,7 +85,7 @@ const TESTS: &[(Step, Runner, Selection, &str)] = {
         (Step::Transactions, Nextest("default"), Selection("-p rm-txn"),
             "--cargo-profile explore --test explore"),
         (Step::Crashes, Nextest("default"), SERVERS, "--test crashes"),
-        (Step::Stress, Nextest("stress"), LIBRARIES, "-p rm-core --tests"),
+        (Step::Stress, Nextest("stress"), LIBRARIES, "-p rm-core -p rm-protocol --tests"),
         (Step::Stress, Nextest("stress"), SERVERS, "--tests"),
         (Step::Stress, Nextest("default"), SERVERS, "--test stress"),
         (Step::Stress, Nextest("default"), MODELS, "--test crowds"),

@@ -8,9 +8,9 @@ use std::time::Instant;
 
 use rm_bench::service::{Service, SharedLock, hold};
 use rm_core::id::PeerId;
+use rm_core::item::Item;
 use rm_core::owner::Settings;
 use rm_core::runtime::{Acquire, Ask, Domain, DomainSettings, Host, Observer, Role};
-use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 use rm_types::{Semaphore, SemaphoreType};

@@ -13,7 +13,7 @@ use rm_bench::line_socket::Measured;
 use rm_bench::servers::{NAMES, Servers, VICTIM, connect_to_all};
 use rm_bench::stats::median_duration;
 use rm_bench::table::target_status;
-use rm_core::session::lease::LEASE_DEFAULT;
+use rm_core::lease::LEASE_DEFAULT;
 use rm_test_support::proxy::Proxy;
 use tokio::runtime::Runtime;
 

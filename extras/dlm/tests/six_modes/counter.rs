@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::cluster::{Adopted, Lender, NameSummary, Report, ReportedPast};
 use rm_core::credit::Units;
+use rm_core::handover::report::{Report, ReportedPast};
+use rm_core::handover::summary::NameSummary;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Acquire, Ask, Domain};
 use rm_core::time::Time;
@@ -13,6 +14,7 @@ use rm_core::view::{Member, MemberState, View};
 use rm_dlm::counter::{CounterType, Width};
 use rm_dlm::doc::{block_on, domain};
 use rm_dlm::{AcquireError, Counter, CounterError, DlmType};
+use rm_protocol::cluster::{Adopted, Lender};
 
 fn add(counter: &Counter, by: u128) -> Result<u128, CounterError> {
     block_on(async { counter.add(by).await })
@@ -195,7 +197,7 @@ fn read_after_handover(change: impl FnOnce(&mut Report)) -> Result<u128, Counter
             doubted_types: BTreeSet::new(),
         }],
         books: Vec::new(),
-        renewals: Some(rm_core::cluster::ReportedRenewals {
+        renewals: Some(rm_core::handover::report::ReportedRenewals {
             floor: Duration::ZERO,
             pause: Duration::ZERO,
         }),

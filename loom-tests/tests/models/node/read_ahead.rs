@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use rm_core::id::{Boot, LoanId, ResourceKey, Stamp, TypeId};
+use rm_core::item::Item;
+use rm_core::lease::LeaseTerms;
 use rm_core::message::Message;
-use rm_core::session::packet::{Body, Hello, Item, Packet, Release, WIRE_VERSION};
-use rm_core::session::{
-    CreditorConfig, CreditorSession, LeaseTerms, Session, SessionEffect, SessionEffects, Ticket,
-    Window,
-};
 use rm_core::sync::Mutex;
 use rm_core::time::Time;
 use rm_loom::check::{Bound, check};
+use rm_protocol::session::packet::{Body, Hello, Packet, Release, WIRE_VERSION};
+use rm_protocol::session::{
+    CreditorConfig, CreditorSession, Session, SessionEffect, SessionEffects, Ticket, Window,
+};
 
 use super::handoff::input::InputFlag;
 use super::handoff::read_ahead::{BufferedPacket, PacketQueue, SessionState};

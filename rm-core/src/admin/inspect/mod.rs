@@ -1,11 +1,15 @@
 //! Queries that operators and tools use to inspect a node. Queries are read-only, have answers of
 //! bounded size, and bypass a session's ordered message stream.
 
+mod hold_query;
+
 use core::time::Duration;
 use std::sync::Arc;
 
 use crate::id::{Boot, Incarnation, LoanId, NodeId, Order, ResourceKey, TypeId};
 use crate::view::View;
+
+pub use self::hold_query::{HoldQuery, HoldState};
 
 /// Maximum number of resources listed in one answer.
 pub const LIST_MAX: u32 = 1_000;

@@ -25,7 +25,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(crate) use self::floor::Floor;
+pub use self::floor::Floor;
 use super::pseudo_debtors::PseudoDebtors;
 use super::report::{DOUBTED_TYPES_MAX, ReportedHistory, ReportedPast};
 use super::summary::NameSummary;
@@ -48,7 +48,7 @@ const DOUBT: Duration = Duration::from_nanos(1);
 
 /// Whether this member is the root of a resource and, if so, whether it is ready to lend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RootStatus {
+pub enum RootStatus {
     /// Another member is the root.
     NotMine,
     /// This member is the root, but is still recovering and does not yet know the outstanding
@@ -60,7 +60,7 @@ pub(crate) enum RootStatus {
 
 /// The known state of a resource that has no ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MissingLedger {
+pub enum MissingLedger {
     /// No credit is lent.
     Free,
     /// No credit is lent, but the resource's value may have been lost.
@@ -128,23 +128,25 @@ struct ReportEvidence {
 
 /// The views that one member has adopted.
 #[derive(Clone, Debug)]
-pub(crate) struct History {
+pub struct History {
     me: RootId,
     past: Vec<AdoptedView>,
 }
 
 impl History {
-    pub(crate) const fn new(me: RootId) -> Self {
+    /// Creates the history of the member `me`, which has adopted no view yet.
+    pub const fn new(me: RootId) -> Self {
         let past = Vec::new();
         Self { me, past }
     }
 
     /// Returns the current view.
-    pub(crate) fn view(&self) -> Option<&Arc<View>> {
+    pub fn view(&self) -> Option<&Arc<View>> {
         self.past.last().map(|past| &past.view)
     }
 
-    pub(crate) fn adopt(&mut self, view: Arc<View>) {
+    /// Makes `view` the current view. A full history drops its oldest view.
+    pub fn adopt(&mut self, view: Arc<View>) {
         if self.past.len() == PAST_MAX {
             self.past.remove(0);
         }
@@ -153,7 +155,7 @@ impl History {
     }
 
     /// Records that this member's predecessor process was the only root in `view`.
-    pub(crate) fn inherit(&mut self, view: Arc<View>, missing: &MissingValues) {
+    pub fn inherit(&mut self, view: Arc<View>, missing: &MissingValues) {
         let activation = |lost, doubted_types| Activation {
             view: Arc::clone(&view),
             lost,
@@ -175,7 +177,7 @@ impl History {
 
     /// Returns the known state of resources without a ledger. Returns `None` unless this member was
     /// the sole active root in the most recent view that had a root.
-    pub(crate) fn as_only_root(&self, now: Time) -> Option<MissingValues> {
+    pub fn as_only_root(&self, now: Time) -> Option<MissingValues> {
         let last = self
             .past
             .iter()
@@ -193,13 +195,13 @@ impl History {
     }
 
     /// Returns `true` if this member has started serving resources in the current view.
-    pub(crate) fn is_active(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         let current = self.past.last();
         current.is_some_and(|past| past.activation.is_some())
     }
 
     /// Returns `true` if this member has activated a view in which it may lend some resources.
-    pub(crate) fn has_recovered(&self, now: Time) -> bool {
+    pub fn has_recovered(&self, now: Time) -> bool {
         let mut activations = self.past.iter().filter_map(|past| past.activation.as_ref());
         activations.any(|activation| !activation.unclaimed.covers_everything(now))
     }
@@ -209,7 +211,7 @@ impl History {
     /// whichever is longer.
     ///
     /// Returns the pseudo debtors of the reported loans whose possible holders are listed.
-    pub(crate) fn activate(
+    pub fn activate(
         &mut self,
         now: Time,
         others: Vec<ReportedHistory>,
@@ -288,7 +290,7 @@ impl History {
 
     /// Returns `true` if `pseudo_debtor` has no loans. It was created to stand in for lost ledgers,
     /// but none were lost in its view.
-    pub(crate) fn is_idle(&self, pseudo_debtor: PeerId) -> bool {
+    pub fn is_idle(&self, pseudo_debtor: PeerId) -> bool {
         let mut activations = self.past.iter().filter_map(|past| past.activation.as_ref());
         activations.any(|activation| {
             !activation.may_be_lost
@@ -298,7 +300,7 @@ impl History {
 
     /// Returns the one member that has left since the previous view. Returns `None` unless that
     /// view had a root, and every other member was active in that view and has sent its report.
-    pub(crate) fn only_gone(&self, others: &[ReportedHistory]) -> Option<RootId> {
+    pub fn only_gone(&self, others: &[ReportedHistory]) -> Option<RootId> {
         let current = self.view()?;
         let own = self.past.iter();
         let own = own.map(|past| (self.me, &past.view, past.activation.is_some()));
@@ -333,13 +335,13 @@ impl History {
     }
 
     /// Returns `true` if this member is the root of the resource in the current view.
-    pub(crate) fn is_mine(&self, type_id: TypeId, key: &ResourceKey) -> bool {
+    pub fn is_mine(&self, type_id: TypeId, key: &ResourceKey) -> bool {
         let root = self.view().and_then(|view| view.root_id(type_id, key));
         root == Some(self.me)
     }
 
     /// Returns this member's root status for a resource.
-    pub(crate) fn root_status(&self, now: Time, type_id: TypeId, key: &ResourceKey) -> RootStatus {
+    pub fn root_status(&self, now: Time, type_id: TypeId, key: &ResourceKey) -> RootStatus {
         let mine = |past: &&AdoptedView| past.view.root_id(type_id, key) == Some(self.me);
         let mut activation = None;
         let mut is_mine = false;
@@ -363,7 +365,7 @@ impl History {
     /// Returns the history to report to other members. It lists the views in which this member was
     /// active, and how long loans that are in no ledger may remain valid. `doubted` lists the
     /// resource types that may have lost a value.
-    pub(crate) fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> Vec<ReportedPast> {
+    pub fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> Vec<ReportedPast> {
         let reported = self.past.iter().map(|past| {
             let activation = past.activation.as_ref();
             let (remaining, types) = activation
@@ -384,7 +386,7 @@ impl History {
 
     /// Returns how long loans that are not recorded in any ledger may remain valid, in real time.
     /// Returns the lease duration if this member is not yet active.
-    pub(crate) fn grace(&self, now: Time) -> Duration {
+    pub fn grace(&self, now: Time) -> Duration {
         self.past.last().map_or(Duration::ZERO, |past| {
             let activation = past.activation.as_ref();
             let remaining = activation.map(|activation| activation.unclaimed.remaining(now));
@@ -394,7 +396,7 @@ impl History {
 
     /// For a resource whose ledger no member reported, returns the epoch of the newest view in
     /// which one of the reporting members served the resource. Returns 0 if there is no such view.
-    pub(crate) fn version_without_ledger(&self, type_id: TypeId, key: &ResourceKey) -> u32 {
+    pub fn version_without_ledger(&self, type_id: TypeId, key: &ResourceKey) -> u32 {
         let activation = self.past.last().and_then(|past| past.activation.as_ref());
         let histories = activation
             .iter()
@@ -590,7 +592,7 @@ fn known_since(histories: &[MemberHistory], current: &View) -> Option<HistorySta
 }
 
 /// Returns the members that may be the root of a resource in `view`.
-pub(crate) fn roots(view: &View) -> impl Iterator<Item = RootId> + Clone {
+pub fn roots(view: &View) -> impl Iterator<Item = RootId> + Clone {
     let members = view.members().iter();
     let full = members.filter(|member| member.state == MemberState::Full);
     full.map(Member::id)

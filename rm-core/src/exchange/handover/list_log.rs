@@ -21,7 +21,7 @@ use crate::view::RootId;
 
 /// The changes that some member has not acknowledged yet.
 #[derive(Debug, Default)]
-pub(crate) struct ListLog {
+pub struct ListLog {
     /// The sequence number of the oldest change that is still retained.
     base: u64,
     changes: VecDeque<LoggedChange>,
@@ -50,7 +50,7 @@ struct NewestChange {
 
 /// The progress of one member that receives the list.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Reader {
+pub struct Reader {
     /// The member has acknowledged all changes before this sequence number. `None` if the member
     /// has not answered yet.
     acked: Option<u64>,
@@ -130,7 +130,7 @@ impl ListLog {
 
     /// Returns the changes to send to member `to` now, if any. Unacknowledged changes are
     /// retransmitted after the interval `again`.
-    pub(crate) fn next_to_send(
+    pub fn next_to_send(
         &mut self,
         now: Time,
         to: RootId,
@@ -160,14 +160,14 @@ impl ListLog {
     }
 
     /// Makes the unacknowledged changes for member `to` due immediately.
-    pub(crate) fn resend(&mut self, to: RootId) {
+    pub fn resend(&mut self, to: RootId) {
         if let Some(reader) = self.readers.get_mut(&to) {
             reader.send_at = Time::ZERO;
         }
     }
 
     /// Returns the next time at which changes must be sent to a member that is ready for them.
-    pub(crate) fn next_send_time(&self, is_ready: impl Fn(RootId) -> bool) -> Option<Time> {
+    pub fn next_send_time(&self, is_ready: impl Fn(RootId) -> bool) -> Option<Time> {
         let readers = self.readers.iter();
         let behind =
             readers.filter(|(id, reader)| reader.acked != Some(self.end()) && is_ready(**id));
@@ -194,8 +194,9 @@ impl ListLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{PART_BYTES, PATTERNS_MAX, SummaryPattern};
     use crate::handover::lists::{ListCopies, union};
+    use crate::handover::report::PART_BYTES;
+    use crate::handover::summary::{PATTERNS_MAX, SummaryPattern};
     use crate::id::{Boot, NodeId, ResourceKey};
 
     const AGAIN: Duration = Duration::from_millis(500);

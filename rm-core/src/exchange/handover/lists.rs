@@ -103,11 +103,11 @@ pub struct KeptBorrowers {
 }
 
 /// The entries of a borrower list.
-pub(crate) type BorrowerEntries = BTreeMap<Incarnation, BorrowerEntry>;
+pub type BorrowerEntries = BTreeMap<Incarnation, BorrowerEntry>;
 
 /// This member's copies of the other members' borrower lists.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ListCopies {
+pub struct ListCopies {
     kept: BTreeMap<RootId, ListReplica>,
     /// The copies from the previous view.
     former: BTreeMap<RootId, ListReplica>,
@@ -142,14 +142,14 @@ impl ListReplica {
 
 impl ListCopies {
     /// Starts a new view. `is_next` is `true` if the new view immediately follows the previous one.
-    pub(crate) fn adopt(&mut self, is_next: bool) {
+    pub fn adopt(&mut self, is_next: bool) {
         let kept = core::mem::take(&mut self.kept);
         self.former = if is_next { kept } else { BTreeMap::new() };
     }
 
     /// Applies changes to the local copy of another member's borrower list. Returns the sequence
     /// number of the next expected change.
-    pub(crate) fn on_changes(&mut self, from: RootId, batch: BorrowerChanges) -> u64 {
+    pub fn on_changes(&mut self, from: RootId, batch: BorrowerChanges) -> u64 {
         let kept = self.kept.entry(from).or_default();
         let expected = kept.next.unwrap_or(0);
         if batch.first > expected {
@@ -170,13 +170,13 @@ impl ListCopies {
 
     /// Returns the sequence number of the next change expected from `member`, or `None` if it has
     /// sent no changes in this view.
-    pub(crate) fn next_of(&self, member: RootId) -> Option<u64> {
+    pub fn next_of(&self, member: RootId) -> Option<u64> {
         self.kept.get(&member)?.next
     }
 
     /// Returns the local copies of the borrower lists of members that have left since the previous
     /// view.
-    pub(crate) fn of_gone(&self, is_member: impl Fn(RootId) -> bool) -> Vec<KeptBorrowers> {
+    pub fn of_gone(&self, is_member: impl Fn(RootId) -> bool) -> Vec<KeptBorrowers> {
         let gone = self.former.iter().filter(|(of, _)| !is_member(**of));
         let lists = gone.map(|(&of, kept)| KeptBorrowers {
             of,
@@ -189,7 +189,7 @@ impl ListCopies {
 
 /// Merges all copies of the borrower list of the departed member `of`. The result covers every loan
 /// from that member. Returns `None` if no copy is complete.
-pub(crate) fn union<'a>(
+pub fn union<'a>(
     of: RootId,
     lists: impl Iterator<Item = &'a KeptBorrowers>,
 ) -> Option<BorrowerEntries> {
@@ -207,7 +207,7 @@ pub(crate) fn union<'a>(
 }
 
 /// Makes `entries` cover the names of `entry` for the process `party`.
-pub(crate) fn merge(entries: &mut BorrowerEntries, party: Incarnation, entry: &BorrowerEntry) {
+pub fn merge(entries: &mut BorrowerEntries, party: Incarnation, entry: &BorrowerEntry) {
     let known = entries.entry(party).or_insert_with(|| entry.clone());
     if !known.names.includes(&entry.names) {
         known.names = NameSummary::union([&known.names, &entry.names]);
@@ -218,7 +218,7 @@ pub(crate) fn merge(entries: &mut BorrowerEntries, party: Incarnation, entry: &B
 }
 
 /// Returns how many of the leading `entries` fit in one message. `None` stands for a removal.
-pub(crate) fn batch_len<'a>(entries: impl Iterator<Item = Option<&'a BorrowerEntry>>) -> usize {
+pub fn batch_len<'a>(entries: impl Iterator<Item = Option<&'a BorrowerEntry>>) -> usize {
     let mut bytes = 0;
     let fits = |entry: &Option<&BorrowerEntry>| {
         bytes += entry.map_or(0, |entry| {

@@ -1,12 +1,14 @@
 //! The data with which cluster members hand over resources: reports, borrower lists and histories.
 //!
-//! Sessions carry this data, and the runtime consults it for a resource without a ledger.
-//! [`cluster`](crate::cluster) makes the decisions, and re-exports the public items.
+//! Sessions carry this data, and the runtime consults it for a resource without a ledger. The
+//! module `cluster` of `rm-protocol` makes the decisions.
 
-pub(crate) mod history;
-pub(crate) mod list_log;
-pub(crate) mod lists;
-pub(crate) mod pseudo_debtors;
-pub(crate) mod report;
-pub(crate) mod summary;
+pub mod history;
+pub mod list_log;
+pub mod lists;
+pub mod pseudo_debtors;
+pub mod report;
+pub mod summary;
 pub(crate) mod unclaimed;
+
+pub use crate::primitives::Release;

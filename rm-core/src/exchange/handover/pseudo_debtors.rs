@@ -28,15 +28,16 @@ pub const fn is_pseudo_debtor(peer: PeerId) -> bool {
 
 /// A placeholder for a debtor without a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PseudoDebtor {
-    pub(crate) holder: LoanHolder,
+pub struct PseudoDebtor {
+    /// The holder of the loans.
+    pub holder: LoanHolder,
     /// The time at which this pseudo debtor's loans expire, on this node's clock.
-    pub(crate) until: Time,
+    pub until: Time,
 }
 
 /// Rounds `until` up by at most 1/32 of the lease. Loans with similar expiry times can then be
 /// reclaimed together.
-pub(crate) fn round_up_expiry(until: Time, lease: Duration) -> Time {
+pub fn round_up_expiry(until: Time, lease: Duration) -> Time {
     let grain = (lease.as_nanos() as u64 / 32).max(1);
     let later = until.as_nanos().checked_next_multiple_of(grain);
     later.map_or(Time::MAX, Time::from_nanos)
@@ -49,7 +50,7 @@ pub(crate) fn postponed(now: Time, until: Time, floor: Time) -> Time {
 
 /// All of one lender's placeholders for debtors without a session.
 #[derive(Clone, Debug)]
-pub(crate) struct PseudoDebtors {
+pub struct PseudoDebtors {
     next: u64,
     all: BTreeMap<PeerId, PseudoDebtor>,
     /// The pseudo debtors, ordered by expiry time.
@@ -58,8 +59,15 @@ pub(crate) struct PseudoDebtors {
     holders: BTreeSet<(LoanHolder, PeerId)>,
 }
 
+impl Default for PseudoDebtors {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl PseudoDebtors {
-    pub(crate) const fn new() -> Self {
+    /// Creates an empty set.
+    pub const fn new() -> Self {
         Self {
             next: FIRST,
             all: BTreeMap::new(),
@@ -69,7 +77,7 @@ impl PseudoDebtors {
     }
 
     /// Adds a pseudo debtor that stands in for `holder` and expires at `until`.
-    pub(crate) fn add(&mut self, holder: LoanHolder, until: Time) -> PeerId {
+    pub fn add(&mut self, holder: LoanHolder, until: Time) -> PeerId {
         let peer = PeerId(self.next);
         self.next += 1;
         self.all.insert(peer, PseudoDebtor { holder, until });
@@ -78,12 +86,13 @@ impl PseudoDebtors {
         peer
     }
 
-    pub(crate) fn find(&self, peer: PeerId) -> Option<PseudoDebtor> {
+    /// Returns the pseudo debtor with the ID `peer`.
+    pub fn find(&self, peer: PeerId) -> Option<PseudoDebtor> {
         self.all.get(&peer).copied()
     }
 
     /// Removes and returns the pseudo debtors that have expired by `now`.
-    pub(crate) fn take_expired(&mut self, now: Time) -> Vec<PeerId> {
+    pub fn take_expired(&mut self, now: Time) -> Vec<PeerId> {
         let mut expired = Vec::new();
         while let Some(&(until, peer)) = self.ends.first()
             && now >= until
@@ -95,7 +104,7 @@ impl PseudoDebtors {
     }
 
     /// Removes a pseudo debtor before it expires.
-    pub(crate) fn remove(&mut self, peer: PeerId) {
+    pub fn remove(&mut self, peer: PeerId) {
         if let Some(pseudo_debtor) = self.all.remove(&peer) {
             self.ends.remove(&(pseudo_debtor.until, peer));
             self.holders.remove(&(pseudo_debtor.holder, peer));
@@ -103,12 +112,12 @@ impl PseudoDebtors {
     }
 
     /// Makes the pseudo debtors of `incarnation` expire immediately.
-    pub(crate) fn expire(&mut self, incarnation: Incarnation) {
+    pub fn expire(&mut self, incarnation: Incarnation) {
         self.reschedule(LoanHolder::Party(incarnation), |_| Time::ZERO);
     }
 
     /// Makes the pseudo debtors of `holder` last at least until `floor`, unless they have expired.
-    pub(crate) fn postpone(&mut self, now: Time, holder: LoanHolder, floor: Time) {
+    pub fn postpone(&mut self, now: Time, holder: LoanHolder, floor: Time) {
         self.reschedule(holder, |until| postponed(now, until, floor));
     }
 
@@ -124,12 +133,12 @@ impl PseudoDebtors {
     }
 
     /// Returns the IDs of all pseudo debtors.
-    pub(crate) fn peers(&self) -> impl Iterator<Item = PeerId> + '_ {
+    pub fn peers(&self) -> impl Iterator<Item = PeerId> + '_ {
         self.all.keys().copied()
     }
 
     /// Returns the earliest expiry time.
-    pub(crate) fn next_end(&self) -> Option<Time> {
+    pub fn next_end(&self) -> Option<Time> {
         self.ends.first().map(|&(until, _)| until)
     }
 }

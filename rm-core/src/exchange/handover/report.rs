@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use super::lists::{BorrowerChanges, KeptBorrowers};
 use super::summary::NameSummary;
-use crate::coordination::PromiseMessage;
 use crate::credit::Opaque;
 use crate::id::{Incarnation, ResourceKey, TypeId};
 use crate::ledger::Ledger;
@@ -106,7 +105,7 @@ pub enum MemberNote {
     },
     /// The response to `Ping`.
     Pong,
-    /// A message for the receiver's [`Coordination`](crate::coordination::Coordination).
+    /// A message for the receiver's `Coordination`.
     Promise(PromiseMessage),
 }
 
@@ -136,11 +135,14 @@ pub struct ReportedPast {
 }
 
 /// The view history that one member has reported.
-pub(crate) struct ReportedHistory {
-    pub(crate) member: RootId,
+#[derive(Debug)]
+pub struct ReportedHistory {
+    /// The member that sent the report.
+    pub member: RootId,
     /// The time at which the last part of the report arrived.
-    pub(crate) arrived: Time,
-    pub(crate) past: Vec<ReportedPast>,
+    pub arrived: Time,
+    /// The views that the member has adopted.
+    pub past: Vec<ReportedPast>,
 }
 
 /// A ledger that is handed over to a new root.
@@ -181,7 +183,7 @@ impl Report {
     }
 
     /// Returns a copy of this part of the report with only its header fields.
-    pub(crate) fn without_content(&self) -> Self {
+    pub fn without_content(&self) -> Self {
         Self {
             epoch: self.epoch,
             reg: self.reg,
@@ -194,11 +196,27 @@ impl Report {
 
 impl ReportedLedger {
     /// Returns the approximate encoded size in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let loans = self.book.loans.iter();
         let loans: usize = loans.map(|loan| 64 + loan.credit.0.len()).sum();
         let value = self.book.value.as_ref();
         let value = value.map_or(0, |value| value.bytes.len());
         128 + self.key.as_bytes().len() + loans + value + 48 * self.book.waiting.len()
     }
+}
+
+/// A request for a membership promise, or the promise that answers it. A promise repeats its
+/// request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
+pub struct PromiseMessage {
+    /// The epoch of the requester's view.
+    pub epoch: u32,
+    /// The requester's registration number.
+    pub requester: u64,
+    /// The time of the request on the requester's clock.
+    pub sent: Time,
 }

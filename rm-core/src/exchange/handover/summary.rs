@@ -84,7 +84,7 @@ impl NameSummary {
     }
 
     /// Returns the exact union of `summaries`, which may exceed [`PATTERNS_MAX`].
-    pub(crate) fn union<'a>(summaries: impl IntoIterator<Item = &'a Self>) -> Self {
+    pub fn union<'a>(summaries: impl IntoIterator<Item = &'a Self>) -> Self {
         let patterns = summaries.into_iter().flat_map(Self::patterns);
         patterns.cloned().collect()
     }
@@ -104,7 +104,7 @@ impl NameSummary {
     }
 
     /// Returns a summary that includes this one and has at most [`PATTERNS_MAX`] patterns.
-    pub(crate) fn bounded(self) -> Self {
+    pub fn bounded(self) -> Self {
         if self.patterns.len() <= PATTERNS_MAX {
             return self;
         }
@@ -117,7 +117,8 @@ impl NameSummary {
         bounded
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Returns `true` if the summary covers no name.
+    pub fn is_empty(&self) -> bool {
         self.patterns.is_empty()
     }
 
@@ -142,7 +143,7 @@ impl NameSummary {
     }
 
     /// Makes a bounded summary cover `key`.
-    pub(crate) fn insert(&mut self, key: &ResourceKey) {
+    pub fn insert(&mut self, key: &ResourceKey) {
         if !self.covers(key) {
             self.add(SummaryPattern::Name(key.as_bytes().into()));
         }

@@ -8,7 +8,7 @@
 //!
 //! [`DebtorLease`] computes when the debtor must stop using the credit, and [`CreditorLease`]
 //! computes when the creditor may reclaim it. These types only compute times.
-//! [`DebtorSession`](crate::session::DebtorSession) and [`CreditorSession`](crate::session::CreditorSession) send the
+//! `DebtorSession` and `CreditorSession` send the
 //! packets and act on those times.
 //!
 //! # What happens when a lease expires
@@ -323,7 +323,7 @@ impl DebtorLease {
     }
 
     /// Creates the lease of a restored session, which is valid until `deadline`.
-    pub(crate) fn restore(terms: LeaseTerms, deadline: Time) -> Self {
+    pub fn restore(terms: LeaseTerms, deadline: Time) -> Self {
         let warning_nanos = saturating_nanos(LeaseTerms::jeopardy(terms.length));
         let jeopardy = Time::from_nanos(deadline.as_nanos().saturating_sub(warning_nanos));
 
@@ -374,7 +374,7 @@ impl DebtorLease {
     }
 
     /// Handles an answer that grants an idle lease.
-    pub(crate) fn on_idle_ack(&mut self, now: Time, sent: Time, length: Duration) -> Renewed {
+    pub fn on_idle_ack(&mut self, now: Time, sent: Time, length: Duration) -> Renewed {
         let renewed = self.apply_answer(now, sent, length.min(self.terms.idle_length()));
         self.is_idle |= renewed == Renewed::Extended;
         renewed
@@ -382,7 +382,7 @@ impl DebtorLease {
 
     /// Schedules the next renewal after a quarter of the usual interval, unless a renewal is
     /// unanswered. A proxy needs this to keep most of its lease available for its callers.
-    pub(crate) fn renew_early(&mut self) {
+    pub fn renew_early(&mut self) {
         let Some(validity) = self.validity.filter(|_| self.unanswered.is_empty()) else {
             return;
         };
@@ -397,13 +397,13 @@ impl DebtorLease {
     }
 
     /// Returns `true` if the current lease is an idle lease.
-    pub(crate) const fn is_idle(&self) -> bool {
+    pub const fn is_idle(&self) -> bool {
         self.is_idle
     }
 
     /// Returns `true` if the creditor has no reason to send anything, because the lease is idle and
     /// every renewal has been answered.
-    pub(crate) fn expects_nothing(&self) -> bool {
+    pub fn expects_nothing(&self) -> bool {
         self.is_idle && self.unanswered.is_empty()
     }
 
@@ -538,7 +538,7 @@ impl CreditorLease {
     }
 
     /// Creates the lease of a restored session, whose loans may be valid until `promised_until`.
-    pub(crate) fn restore(now: Time, terms: LeaseTerms, promised_until: Time) -> Self {
+    pub fn restore(now: Time, terms: LeaseTerms, promised_until: Time) -> Self {
         Self {
             promised_until: Some(promised_until),
             reclaim_at: promised_until,
@@ -547,7 +547,7 @@ impl CreditorLease {
     }
 
     /// Returns the end of an idle lease that answers the newest renewal.
-    pub(crate) fn idle_until(&self) -> Time {
+    pub fn idle_until(&self) -> Time {
         self.received_at
             .after(LeaseTerms::wait(self.terms.idle_length()))
     }
@@ -590,7 +590,7 @@ impl CreditorLease {
     }
 
     /// Returns the arrival time of the newest renewal.
-    pub(crate) const fn received_at(&self) -> Time {
+    pub const fn received_at(&self) -> Time {
         self.received_at
     }
 

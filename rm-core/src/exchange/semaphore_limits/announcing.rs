@@ -155,18 +155,19 @@ impl Limits {
         self.members.type_id = Some(type_id);
     }
 
-    pub(crate) const fn type_id(&self) -> Option<TypeId> {
+    /// Returns the resource type whose limits the members announce, if it is known.
+    pub const fn type_id(&self) -> Option<TypeId> {
         self.members.type_id
     }
 
     /// Returns `true` if this member announces its list in each view.
-    pub(crate) const fn is_exchanging(&self) -> bool {
+    pub const fn is_exchanging(&self) -> bool {
         self.members.is_exchanging
     }
 
     /// Declares the types of a predecessor's ledgers. If they include a semaphore, no member may
     /// assume that the cluster has none, although it has no entry until its ledger is restored.
-    pub(crate) fn expect_ledgers(&mut self, mut types: impl Iterator<Item = TypeId>) {
+    pub fn expect_ledgers(&mut self, mut types: impl Iterator<Item = TypeId>) {
         if types.any(|type_id| Some(type_id) == self.members.type_id) {
             self.members.start_exchange();
         }
@@ -178,7 +179,7 @@ impl Limits {
     }
 
     /// Adopts a new view. Call this after the root has stopped lending the moved resources.
-    pub(crate) fn adopt(&mut self, me: RootId, view: &Arc<View>) {
+    pub fn adopt(&mut self, me: RootId, view: &Arc<View>) {
         let former_epoch = self.members.epoch();
         let former = mem::take(&mut self.members.peers);
         let others = view.members().iter().map(Member::id).filter(|&id| id != me);
@@ -215,7 +216,7 @@ impl Limits {
 
     /// Handles the first part of a member's report. `is_exchanging` is that member's
     /// [`is_exchanging`](Self::is_exchanging), or `None` if its release lacks the rule.
-    pub(crate) fn on_report(&mut self, from: RootId, is_exchanging: Option<bool>) {
+    pub fn on_report(&mut self, from: RootId, is_exchanging: Option<bool>) {
         match (is_exchanging, self.members.peers.get_mut(&from)) {
             (Some(true), _) => self.members.start_exchange(),
             (None, Some(peer)) if peer.support != Support::None => {
@@ -228,7 +229,7 @@ impl Limits {
     }
 
     /// Records that all members have reported in this view, and that this root knows all its loans.
-    pub(crate) fn on_recovered(&mut self) {
+    pub fn on_recovered(&mut self) {
         if !mem::replace(&mut self.members.is_complete, true) {
             self.members.has_news |= self.members.is_exchanging;
             self.review_lists();
@@ -248,7 +249,7 @@ impl Limits {
 
     /// Returns the announcement to send to member `to` now, if any. An unacknowledged announcement
     /// is retransmitted after `interval`.
-    pub(crate) fn next_announcement(
+    pub fn next_announcement(
         &mut self,
         now: Time,
         to: RootId,
@@ -316,7 +317,7 @@ impl Limits {
     }
 
     /// Handles the answer of member `from`.
-    pub(crate) fn on_ack(&mut self, now: Time, from: RootId, ack: &AnnouncementAck) {
+    pub fn on_ack(&mut self, now: Time, from: RootId, ack: &AnnouncementAck) {
         let is_answered = |flight: &mut Flight| flight.announcement.number == ack.number;
         let Some(peer) = self.members.peers.get_mut(&from) else {
             return;
@@ -366,7 +367,7 @@ impl Limits {
     }
 
     /// Makes the unacknowledged announcement for member `to` due immediately.
-    pub(crate) fn resend(&mut self, to: RootId) {
+    pub fn resend(&mut self, to: RootId) {
         let peer = self.members.peers.get_mut(&to);
         if let Some(flight) = peer.and_then(|peer| peer.flight.as_mut()) {
             flight.send_at = Time::ZERO;
@@ -374,7 +375,7 @@ impl Limits {
     }
 
     /// Returns the next time at which a message is due.
-    pub(crate) fn next_tick(&self) -> Option<Time> {
+    pub fn next_tick(&self) -> Option<Time> {
         let peers = self.members.peers.iter();
         let times = peers.filter_map(|(&id, peer)| self.send_time(id, peer));
         times.min()

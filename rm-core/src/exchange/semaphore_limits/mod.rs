@@ -125,7 +125,7 @@ type Serial = u64;
 
 /// A root's decisions about the limits of its semaphores. See the [module documentation](self).
 #[derive(Debug, Default)]
-pub(crate) struct Limits {
+pub struct Limits {
     next_serial: Serial,
     entries: BTreeMap<Serial, Entry>,
     by_id: BTreeSet<(LimitId, Serial)>,

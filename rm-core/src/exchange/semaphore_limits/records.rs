@@ -121,13 +121,13 @@ impl Records {
 
 impl Limits {
     /// Declares that this root may inherit semaphores. Call this before its first request.
-    pub(crate) const fn expect_views(&mut self) {
+    pub const fn expect_views(&mut self) {
         self.records.knowledge = Knowledge::Uninformed;
     }
 
     /// Records an announcement. Returns its acknowledgment, to which the caller must add the
     /// verdicts. Returns `None` if a newer announcement has overtaken this one.
-    pub(crate) fn on_announcement(
+    pub fn on_announcement(
         &mut self,
         from: RootId,
         announcement: &Announcement,

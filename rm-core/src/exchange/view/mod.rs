@@ -235,7 +235,7 @@ impl View {
     }
 
     /// Replaces the cluster's lease terms.
-    pub(crate) const fn with_lease(mut self, lease: LeaseTerms) -> Self {
+    pub const fn with_lease(mut self, lease: LeaseTerms) -> Self {
         self.lease = lease;
         self
     }

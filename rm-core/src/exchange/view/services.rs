@@ -11,7 +11,7 @@
 //!   [`judge_survey`](View::judge_survey)). One address does not replace a cluster that is briefly
 //!   silent, unless the server there names that cluster among its [ancestors](View::ancestors).
 //! * A node does not replace the cluster in its data directory while a member of that cluster
-//!   answers ([`SeenView::is_of_same_service`](crate::coordination::SeenView::is_of_same_service)).
+//!   answers (`SeenView::is_of_same_service`).
 //!
 //! A server answers a request for its view only while its membership is valid.
 

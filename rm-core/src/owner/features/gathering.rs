@@ -16,9 +16,9 @@ use core::mem;
 
 use super::tries::TryRole;
 use crate::credit::{Credit as _, Level as _};
-use crate::effect::Effects;
 use crate::id::Class;
 use crate::message::Blockers;
+use crate::owner::effect::Effects;
 use crate::owner::recall::RecallCause;
 use crate::owner::visit::Visit;
 use crate::owner::walk::Walk;

@@ -13,8 +13,8 @@
 use std::collections::BTreeSet;
 
 use crate::credit::Credit;
-use crate::effect::Effects;
 use crate::id::{Class, GroupId, Token};
+use crate::owner::effect::Effects;
 use crate::owner::{Owner, Requester, Waiting, sum};
 use crate::resource::ResourceType;
 

@@ -10,10 +10,10 @@
 use smallvec::smallvec;
 
 use crate::credit::Credit as _;
-use crate::effect::Effects;
 use crate::id::{Order, PeerId};
 use crate::message::{Message, Step, Steps};
 use crate::owner::Owner;
+use crate::owner::effect::Effects;
 use crate::resource::ResourceType;
 
 impl<T: ResourceType> Owner<T> {

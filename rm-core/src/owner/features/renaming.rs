@@ -13,9 +13,9 @@
 use core::time::Duration;
 
 use crate::credit::Credit;
-use crate::effect::Effects;
 use crate::id::{Class, Order};
 use crate::message::Step;
+use crate::owner::effect::Effects;
 use crate::owner::{Owner, Spare};
 use crate::resource::ResourceType;
 use crate::time::Time;

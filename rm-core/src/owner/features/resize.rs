@@ -1,9 +1,9 @@
 //! Commands that change a hold without releasing it: conversion, reduction, splitting and merging.
 
 use crate::credit::{Credit, Level};
-use crate::effect::{Effect, Effects};
 use crate::error::Denied;
 use crate::id::{Class, Order, Token};
+use crate::owner::effect::{Effect, Effects};
 use crate::owner::tables::hold::Membership;
 use crate::owner::{Conversion, Owner, Precedence, Requester, Spare, Waiting, sum};
 use crate::resource::ResourceType;

@@ -14,7 +14,7 @@
 use core::time::Duration;
 
 use crate::credit::{Credit, interval_count};
-use crate::effect::Effects;
+use crate::owner::effect::Effects;
 use crate::owner::walk::Walk;
 use crate::owner::{Owner, Spare};
 use crate::resource::ResourceType;

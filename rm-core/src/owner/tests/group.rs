@@ -3,9 +3,9 @@
 use core::time::Duration;
 
 use super::units::*;
-use crate::effect::Effect;
 use crate::error::Denied;
 use crate::id::{Class, GroupId, PeerId};
+use crate::owner::effect::Effect;
 use crate::owner::{Conversion, Request};
 use crate::policy::Policy;
 

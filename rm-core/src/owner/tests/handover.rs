@@ -2,11 +2,11 @@
 
 use super::units::*;
 use crate::access::Access;
-use crate::effect::Effect;
 use crate::error::LostReason;
 use crate::id::{Boot, Incarnation, LoanId, NodeId, PeerId};
 use crate::ledger::{Ledger, LoanHolder, Opening};
 use crate::message::Message;
+use crate::owner::effect::Effect;
 use crate::owner::{Origin, Owner};
 use crate::policy::Policy;
 

@@ -3,10 +3,10 @@
 use super::units::*;
 use crate::credit::Classes;
 use crate::credit::Credit;
-use crate::effect::Effect;
 use crate::error::Denied;
 use crate::id::{LoanId, PeerId};
 use crate::owner::Conversion;
+use crate::owner::effect::Effect;
 use crate::policy::Policy;
 
 #[test]

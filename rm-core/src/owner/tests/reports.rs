@@ -4,9 +4,9 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use super::units::*;
-use crate::effect::Effect;
 use crate::error::Denied;
 use crate::id::{LoanId, Note, PeerId};
+use crate::owner::effect::Effect;
 use crate::owner::{Owner, Request, Settings};
 use crate::policy::Policy;
 

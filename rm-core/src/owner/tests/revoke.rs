@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::units::*;
 use crate::credit::Credit as _;
-use crate::effect::Effect;
 use crate::error::LostReason;
 use crate::id::PeerId;
 use crate::message::Message;
+use crate::owner::effect::Effect;
 use crate::policy::Policy;
 
 const DEBTOR: PeerId = PeerId(1);

@@ -4,11 +4,11 @@
 use super::units::*;
 use crate::access::Access;
 use crate::credit::Classes;
-use crate::effect::Effect;
 use crate::fence::epoch_start;
 use crate::id::{Boot, Incarnation, LoanId, NodeId, PeerId, Stamp};
 use crate::ledger::{Inherited, Ledger, LedgerLoan, LoanHolder, Opening};
 use crate::message::{Claim, Claimed, Message, Unclaimed};
+use crate::owner::effect::Effect;
 use crate::owner::{Origin, Owner};
 use crate::policy::Policy;
 use crate::value::{Value, ValueState};

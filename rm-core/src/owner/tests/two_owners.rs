@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use super::units::*;
 use crate::credit::Classes;
-use crate::effect::Effect;
 use crate::error::{Denied, LostReason, PeerMisbehaved};
 use crate::id::{LoanId, PeerId};
 use crate::message::{Blockers, Grant, Message, Steps};
+use crate::owner::effect::Effect;
 use crate::owner::{Owner, Request, Settings};
 use crate::policy::Policy;
 use crate::time::Time;

@@ -38,27 +38,26 @@ use super::host::Host;
 use super::routing::lease_deadline::EndedSessions;
 use super::routing::mismatch::AnnouncedCapitals;
 use super::routing::routes::Routes;
+use super::settings::Role;
 use super::stats::hot_keys::HotKeys;
 use super::stats::observer::Observer;
 use super::stats::totals::DomainCounters;
 use crate::access::Forbidden;
 use crate::deadlock::schedule::ProbeSchedule;
-use crate::effect::{Borrower, Effects, StrandedDebtor};
 use crate::error::LostReason;
 use crate::handover::history::History;
 use crate::id::{Class, Note, Order, PeerId, ResourceKey, Stamp, TypeId};
 use crate::inspect::HotResource;
+use crate::item::Item;
 use crate::message::{BLOCKERS_MAX, Blocker, BlockerKind, Blockers, Message, Refusal, Unclaimed};
 use crate::owner::Settings;
+use crate::owner::effect::{Borrower, Effects, StrandedDebtor};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::runtime::own_list::OwnList;
-use crate::session::packet::Item;
 use crate::sync::{AtomicBool, AtomicU64, IS_MODELLED, Mutex, MutexGuard, Ordering};
 use crate::time::Time;
 use crate::timestamp::HybridClock;
-
-use super::settings::Role;
 
 /// Maximum number of request descriptions (`Note`s) that are cached for unlabeled requests. One is
 /// needed per lock mode, and all existing types together have fewer modes than this.

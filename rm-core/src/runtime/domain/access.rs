@@ -16,6 +16,7 @@ use crate::access::{Access, Allowance, Forbidden};
 use crate::credit::Classes;
 use crate::error::PeerMisbehaved;
 use crate::id::{PeerId, ResourceKey, TypeId};
+use crate::item::Item;
 use crate::message::Message;
 use crate::owner::{CompactOwner, level_in};
 use crate::resource::ResourceType;
@@ -24,7 +25,6 @@ use crate::runtime::resource::Resource;
 use crate::runtime::table::Table;
 use crate::runtime::table::erased::AnyPermit;
 use crate::runtime::table::shard::ShardEntry;
-use crate::session::packet::Item;
 use crate::sync::Mutex;
 
 impl<T: ResourceType> AnyPermit for Table<T> {

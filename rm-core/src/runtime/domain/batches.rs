@@ -73,7 +73,7 @@ struct Scheduled {
 
 impl Domain {
     /// Returns all shards of all types.
-    pub(crate) fn shards(&self) -> Vec<(TypeId, usize)> {
+    pub fn shards(&self) -> Vec<(TypeId, usize)> {
         let mut all = Vec::new();
         for type_id in self.type_ids() {
             let shards = self.table(type_id).map_or(0, |table| table.shards());

@@ -13,11 +13,11 @@
 
 use super::Domain;
 use crate::id::PeerId;
+use crate::item::{CAPITAL_BYTES_MAX, CAPITALS_MAX, Capital, Item, StatedCapital};
 use crate::message::Message;
 use crate::modes::{TYPES_MAX, TypeDescription};
 use crate::runtime::routing::mismatch::any_resource;
 use crate::runtime::table::erased::AnyTable;
-use crate::session::packet::{CAPITAL_BYTES_MAX, CAPITALS_MAX, Capital, Item, StatedCapital};
 
 /// Maximum size of the capitals in a hello message, which must fit in a connection's first frame.
 const ANNOUNCED_BYTES_MAX: usize = 2_800;

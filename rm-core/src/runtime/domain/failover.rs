@@ -1,4 +1,4 @@
-//! The domain's failover operations. A member's [`Lender`](crate::cluster::Lender) decides when to
+//! The domain's failover operations. A member's `Lender` decides when to
 //! call them.
 //!
 //! **Invariant.** A resource is created under its shard's lock, according to the root assignment at
@@ -38,45 +38,46 @@ use crate::value::Value;
 
 impl Domain {
     /// Approximate number of resources that a job processes per batch.
-    pub(crate) fn batch(&self) -> usize {
+    pub fn batch(&self) -> usize {
         self.context().batch
     }
 
-    pub(crate) fn host(&self) -> &dyn Host {
+    /// Returns the clocks and send queues of the node.
+    pub fn host(&self) -> &dyn Host {
         &*self.context().host
     }
 
     /// Sends the messages that are queued for `peers`.
-    pub(crate) fn flush(&self, peers: impl IntoIterator<Item = PeerId>) {
+    pub fn flush(&self, peers: impl IntoIterator<Item = PeerId>) {
         peers.into_iter().for_each(|peer| self.host().flush(peer));
     }
 
     /// Returns this member's borrower list. From now on, the domain records each loan in the list
     /// before it sends the loan to the debtor.
-    pub(crate) fn list_borrowers(&self) -> Arc<Mutex<OwnList>> {
+    pub fn list_borrowers(&self) -> Arc<Mutex<OwnList>> {
         Arc::clone(self.context().own_list.get_or_init(Arc::default))
     }
 
     /// Calls `f` with the decisions about the limits of semaphores.
-    pub(crate) fn with_limits<R>(&self, f: impl FnOnce(&mut Limits) -> R) -> R {
+    pub fn with_limits<R>(&self, f: impl FnOnce(&mut Limits) -> R) -> R {
         self.context().with_limits(f)
     }
 
     /// Answers another member's request to close a semaphore.
-    pub(crate) fn on_close_request(&self, request: &CloseRequest) -> Verdict {
+    pub fn on_close_request(&self, request: &CloseRequest) -> Verdict {
         let type_id = self.with_limits(|limits| limits.type_id());
         let table = type_id.and_then(|type_id| self.table(type_id));
         table.map_or(Verdict::Undecided, |table| table.on_close_request(request))
     }
 
     /// Carries out the decisions about limits without waiting for the timer.
-    pub(crate) fn run_due_limits(&self) {
+    pub fn run_due_limits(&self) {
         self.each(|table| table.run_due_limits());
     }
 
     /// Returns the resources that `debtor` has borrowed or requested, or `None` if there are more
     /// than `limit`.
-    pub(crate) fn names_used_by(&self, debtor: PeerId, limit: usize) -> Option<Vec<ResourceKey>> {
+    pub fn names_used_by(&self, debtor: PeerId, limit: usize) -> Option<Vec<ResourceKey>> {
         let mut keys = Vec::new();
         for (type_id, shard) in self.shards() {
             self.table(type_id)?.list_used(shard, debtor, &mut keys);
@@ -89,13 +90,13 @@ impl Domain {
 
     /// Stores the view history, which determines the resources for which this node is the root. The
     /// history applies to resources created from now on.
-    pub(crate) fn set_term(&self, term: &History) {
+    pub fn set_term(&self, term: &History) {
         let term = Arc::new(term.clone());
         *self.context().term.lock() = Some(term);
     }
 
     /// Applies [`History::postpone`] to the stored history, which may lag behind the lender's.
-    pub(crate) fn postpone_unknown_loans(&self, now: Time, floor: Time) {
+    pub fn postpone_unknown_loans(&self, now: Time, floor: Time) {
         if let Some(term) = &mut *self.context().term.lock() {
             Arc::make_mut(term).postpone(now, floor);
         }
@@ -104,7 +105,7 @@ impl Domain {
     /// Allows lending only before `until`. If `until` is later than `now`, resources that had
     /// stopped lending resume in batches. A resource that is used before its batch runs resumes at
     /// that point.
-    pub(crate) fn set_good_until(&self, now: Time, until: Time) {
+    pub fn set_good_until(&self, now: Time, until: Time) {
         // Release pairs with the acquire in `is_suspended`.
         let good_until = &self.context().good_until;
         good_until.store(until.as_nanos(), Ordering::Release);
@@ -126,7 +127,7 @@ impl Domain {
     }
 
     /// Schedules a batch job that reclaims the loans of the pseudo debtors in `peers`.
-    pub(crate) fn on_debtors_down(&self, peers: Vec<PeerId>) {
+    pub fn on_debtors_down(&self, peers: Vec<PeerId>) {
         if peers.is_empty() {
             return;
         }
@@ -139,7 +140,7 @@ impl Domain {
     }
 
     /// Schedules a batch job that reclaims the loans of `pseudo_debtor` that are outside `kept`.
-    pub(crate) fn reclaim_outside(&self, pseudo_debtor: PeerId, kept: NameSummary) {
+    pub fn reclaim_outside(&self, pseudo_debtor: PeerId, kept: NameSummary) {
         let reclaim =
             move |table: &dyn AnyTable, shard| table.reclaim_outside(shard, pseudo_debtor, &kept);
         self.run_job_soon(Arc::new(ByShard::new(self, reclaim)));
@@ -147,7 +148,7 @@ impl Domain {
 
     /// Removes all resources that now belong to another root and passes their ledgers to `store`.
     /// Resources whose loans were still being recovered have no ledger and are simply dropped.
-    pub(crate) fn give_up(
+    pub fn give_up(
         &self,
         is_mine: &IsAssignedHere<'_>,
         freeze: &FreezeLoans<'_>,
@@ -159,7 +160,7 @@ impl Domain {
     /// Restores one resource from its previous root's ledger, and assigns the loans to the pseudo
     /// debtors in `peers`. If the ledger is unreadable, records all of the resource's credit as
     /// lent to `unknown` and returns `false`.
-    pub(crate) fn open(
+    pub fn open(
         &self,
         type_id: TypeId,
         key: &ResourceKey,
@@ -172,14 +173,14 @@ impl Domain {
     }
 
     /// Returns the types of the resources that were evicted while their value was possibly stale.
-    pub(crate) fn doubted_types(&self) -> impl Iterator<Item = TypeId> {
+    pub fn doubted_types(&self) -> impl Iterator<Item = TypeId> {
         let has_doubts =
             |&type_id: &TypeId| self.table(type_id).is_some_and(|table| table.has_doubts());
         self.type_ids().filter(has_doubts)
     }
 
     /// Returns the names of the lent resources of each type that has more than `limit` loans.
-    pub(crate) fn loans_above(&self, limit: u64) -> BTreeMap<TypeId, BTreeSet<ResourceKey>> {
+    pub fn loans_above(&self, limit: u64) -> BTreeMap<TypeId, BTreeSet<ResourceKey>> {
         let names = |type_id| {
             let table = self.table(type_id)?;
             (table.totals().loans > limit).then(|| (type_id, table.lent_names()))
@@ -189,7 +190,7 @@ impl Domain {
 
     /// Returns the names of the resources that have no state worth keeping.
     #[cfg(feature = "testing")]
-    pub(crate) fn idle_resources<T: ResourceType>(&self) -> Vec<ResourceKey> {
+    pub fn idle_resources<T: ResourceType>(&self) -> Vec<ResourceKey> {
         let table = self.table(T::ID);
         let Some(table) = table.and_then(|table| table.as_any().downcast_ref::<Table<T>>()) else {
             return Vec::new();
@@ -215,7 +216,7 @@ impl Domain {
 
     /// Resumes lending for the resources in one shard whose previous root sent no ledger. The view
     /// history `term` determines their initial state. Returns the number of resources examined.
-    pub(crate) fn open_recovering(
+    pub fn open_recovering(
         &self,
         now: Time,
         term: &History,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::Domain;
 use crate::id::{NodeId, PeerId, ResourceKey, Stamp, Token, TypeId, cut_to};
 use crate::inspect::{
-    Answer, ENTRIES_MAX, ENTRIES_RESERVED, Entry, EntryKind, LIST_MAX, LongWait, Query,
-    ResourceView, Summary, TOP_MAX, TopView,
+    Answer, ENTRIES_MAX, ENTRIES_RESERVED, Entry, EntryKind, HoldQuery, HoldState, LIST_MAX,
+    LongWait, Query, ResourceView, Summary, TOP_MAX, TopView,
 };
 use crate::owner::{Owner, WaitingView};
 use crate::resource::{ResourceType, describe_mode};
@@ -18,7 +18,6 @@ use crate::runtime::table::Table;
 use crate::runtime::table::erased::{AnyInspect, AnyTable, LongestWaits, PeerNames, Visible};
 use crate::runtime::table::pagination::{ListCursor, NameScan};
 use crate::runtime::table::shard::ShardEntry;
-use crate::session::hold_query::{HoldQuery, HoldState};
 use crate::sync::Ordering;
 use crate::time::Time;
 use crate::wait_histogram::Waits;

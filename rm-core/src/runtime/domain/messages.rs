@@ -3,9 +3,9 @@
 use super::Domain;
 use crate::error::{LostReason, PeerMisbehaved};
 use crate::id::PeerId;
+use crate::item::Item;
 use crate::message::{Blockers, Message, Unclaimed};
 use crate::runtime::routing::mismatch;
-use crate::session::packet::Item;
 use crate::sync::Ordering;
 use crate::time::Time;
 

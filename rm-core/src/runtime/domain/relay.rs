@@ -21,9 +21,9 @@ use std::sync::Arc;
 
 use super::Domain;
 use crate::id::{LoanId, PeerId, ResourceKey, TypeId};
+use crate::item::Item;
 use crate::runtime::routing::routes::{CreditorLink, LeaseReview};
 use crate::runtime::settings::Role;
-use crate::session::packet::Item;
 use crate::time::Time;
 
 /// The resources of a relay, as plain data.

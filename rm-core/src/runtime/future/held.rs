@@ -284,7 +284,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
 impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Returns the time until which the hold is valid by this node's clock, or `None` if it is
     /// known to be lost.
-    pub(crate) fn valid_until(&self) -> Option<Time> {
+    #[doc(hidden)]
+    pub fn valid_until(&self) -> Option<Time> {
         self.resource.valid_until(self.hold_key)
     }
 }

@@ -4,7 +4,7 @@
 use core::task::Waker;
 use std::sync::Arc;
 
-use crate::effect::Conflict;
+use crate::owner::effect::Conflict;
 use crate::resource::ResourceType;
 use crate::runtime::resource::Resource;
 use crate::runtime::resource::slots::WatcherId;

@@ -7,9 +7,9 @@ use core::task::Waker;
 use core::time::Duration;
 
 use super::Resource;
-use crate::effect::{Effects, Undecided};
 use crate::error::Denied;
 use crate::message::{Blocker, BlockerKind, Blockers, DenialCause};
+use crate::owner::effect::{Effects, Undecided};
 use crate::owner::{CreditorHealth, Owner};
 use crate::resource::ResourceType;
 use crate::runtime::error::{AcquireError, Holder};

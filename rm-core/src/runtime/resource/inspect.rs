@@ -18,7 +18,8 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Returns the borrowed credit and the time until which it is valid.
-    pub(crate) fn trusted(&self) -> (T::Credit, Time) {
+    #[doc(hidden)]
+    pub fn trusted(&self) -> (T::Credit, Time) {
         let inner = self.lock();
         let borrowed = inner.owner.borrowed().clone();
         let until = inner.valid_until();

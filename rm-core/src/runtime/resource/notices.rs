@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::{ClockPrecision, HoldKey, Resource};
 use crate::credit::Credit as _;
-use crate::effect::Conflict;
 use crate::error::LostReason;
 use crate::owner::Hold;
+use crate::owner::effect::Conflict;
 use crate::resource::ResourceType;
 use crate::runtime::request::loss_signal::LossSignal;
 use crate::runtime::request::waiter::Waiter;

@@ -5,10 +5,10 @@ use super::transition::ClockPrecision;
 use super::{HoldKey, Resource};
 use crate::error::LostReason;
 use crate::id::PeerId;
+use crate::item::Item;
 use crate::resource::ResourceType;
 use crate::runtime::routing::fragments::{Reassembly, escape_of};
 use crate::runtime::trace::DeferredEvent;
-use crate::session::packet::Item;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {

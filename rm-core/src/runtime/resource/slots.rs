@@ -12,9 +12,9 @@ use std::sync::Arc;
 use slab::Slab;
 use smallvec::SmallVec;
 
-use crate::effect::Conflict;
 use crate::error::{Denied, LostReason};
 use crate::id::{Note, Token};
+use crate::owner::effect::Conflict;
 use crate::runtime::context::transaction_state::{
     DeadlockSearch, TransactionRef, TransactionState,
 };

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::session::sequence::IN_FLIGHT;
+use crate::item::IN_FLIGHT_ITEMS;
 use crate::sync::{AtomicU64, Mutex, Ordering};
 
 /// Maximum total size of the unanswered claims on one session. The answers have about the same
@@ -36,7 +36,7 @@ impl Urgency {
             Self::Used | Self::Lent => 1 << 10,
             // A session sends in order. A backlog of these claims would delay the urgent claims of
             // the next view, so they are limited to the messages of one round trip.
-            Self::Idle => CLAIMS_BYTES_MAX / IN_FLIGHT.items as u64,
+            Self::Idle => CLAIMS_BYTES_MAX / IN_FLIGHT_ITEMS as u64,
         }
     }
 }

@@ -15,10 +15,10 @@ use smallvec::SmallVec;
 use crate::credit::{Credit as _, Opaque};
 use crate::error::PeerMisbehaved;
 use crate::id::{PeerId, ResourceKey, TypeId};
+use crate::item::Item;
 use crate::message::{CREDIT_BYTES_MAX, FRAGMENTED_BYTES_MAX, Fragment, Message};
 use crate::number;
 use crate::resource::{ResourceType, has_growing_credit};
-use crate::session::packet::Item;
 
 /// Maximum total size of the incomplete messages of one resource type, in bytes. Each fragment
 /// counts as a full one. Beyond this limit, the peer with the most fragments loses them.

@@ -261,7 +261,7 @@ impl LeaseDeadline {
     ///
     /// A `false` result means that the previous deadline was seen to expire before this extension
     /// arrived. The caller must then end the session too
-    /// ([`DebtorSession::lapse`](crate::session::DebtorSession::lapse)).
+    /// (`DebtorSession::lapse`).
     #[must_use = "the session must be ended if its lease has ended"]
     pub fn extend(&self, deadline: Time) -> bool {
         let mut dependents = self.dependents.lock();

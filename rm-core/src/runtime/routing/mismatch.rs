@@ -7,11 +7,11 @@ use std::sync::Arc;
 use super::fragments::escape_of;
 use crate::credit::{Level as _, Opaque};
 use crate::id::{NOTE_BYTES_MAX, PeerId, ResourceKey, TypeId};
+use crate::item::Capital;
 use crate::message::{BLOCKER_VALUE_MAX, Blocker, Blockers, DenialCause};
 use crate::modes::ModeTable;
 use crate::owner::features::size::too_large;
 use crate::resource::ResourceType;
-use crate::session::packet::Capital;
 use crate::sync::{AtomicU64, Mutex, Ordering};
 use crate::value::Value;
 

@@ -31,7 +31,7 @@ use super::connect_queue::{ConnectQueue, Urgency};
 use super::lease_deadline::{EndedSessions, LeaseDeadline, SessionNumbers};
 use super::onward::{DebtorScan, OnwardLending};
 use crate::id::{PeerId, ResourceKey, TypeId};
-use crate::session::packet::OrphanRenewal;
+use crate::item::OrphanRenewal;
 use crate::sync::{Mutex, Ordering};
 use crate::time::Time;
 use crate::view::{RootId, View};

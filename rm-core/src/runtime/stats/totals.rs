@@ -3,9 +3,9 @@
 use core::time::Duration;
 
 use super::hot_keys::Moved;
-use crate::effect::{Effect, Effects};
 use crate::error::LostReason;
 use crate::message::{Message, Unclaimed};
+use crate::owner::effect::{Effect, Effects};
 use crate::policy::{Decision, Decisions};
 use crate::resource::ResourceType;
 use crate::sync::{AtomicU64, Ordering};

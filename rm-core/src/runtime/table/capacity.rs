@@ -21,13 +21,13 @@ use super::quota::UsageTrend;
 use super::shard::Cursor;
 use crate::credit::Credit as _;
 use crate::id::{PeerId, ResourceKey};
+use crate::item::Item;
 use crate::message::Message;
 use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
 use crate::runtime::context::DomainContext;
 use crate::runtime::resource::Resource;
 use crate::runtime::settings::Role;
-use crate::session::packet::Item;
 use crate::sync::{Mutex, Ordering};
 
 /// Maximum number of loans that one request recalls for one limit.

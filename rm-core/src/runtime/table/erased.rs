@@ -14,7 +14,8 @@ use crate::handover::history::History;
 use crate::handover::pseudo_debtors::PseudoDebtor;
 use crate::handover::summary::NameSummary;
 use crate::id::{LoanId, NodeId, Order, PeerId, ResourceKey, Token, TypeId};
-use crate::inspect::{LongWait, ResourceView, Summary};
+use crate::inspect::{HoldState, LongWait, ResourceView, Summary};
+use crate::item::Item;
 use crate::ledger::Ledger;
 use crate::modes::ModeTable;
 use crate::owner::ShutdownStage;
@@ -25,8 +26,6 @@ use crate::runtime::routing::node_event::NodeEvent;
 use crate::runtime::routing::routes::{Connect, LeaseReview};
 use crate::runtime::stats::totals::Totals;
 use crate::semaphore_limits::{CloseRequest, Verdict};
-use crate::session::hold_query::HoldState;
-use crate::session::packet::Item;
 use crate::time::Time;
 
 /// A table of any resource type. Message handling uses this interface because it does not know the
@@ -239,12 +238,14 @@ pub(in crate::runtime) trait AnyWaits {
 pub(crate) type FreezeLoans<'a> = dyn Fn(PeerId) -> PseudoDebtor + 'a;
 
 /// A ledger that was removed from a domain.
-pub(crate) struct RemovedLedger {
-    pub(crate) ledger: Ledger<Opaque>,
+#[derive(Debug)]
+pub struct RemovedLedger {
+    /// The ledger, with encoded amounts.
+    pub ledger: Ledger<Opaque>,
     /// The expiry time of each loan.
-    pub(crate) until: Vec<Time>,
+    pub until: Vec<Time>,
     /// The debtors of the loans for which the ledger has no holder.
-    pub(crate) omitted: Vec<(PeerId, PseudoDebtor)>,
+    pub omitted: Vec<(PeerId, PseudoDebtor)>,
 }
 
 /// A function that receives each removed ledger.

@@ -11,6 +11,7 @@ use super::{NoResource, RETURNED_VALUE_BYTES_MAX, RETURNED_VALUE_WEIGHT, Table};
 use crate::credit::Opaque;
 use crate::error::PeerMisbehaved;
 use crate::id::{Order, PeerId, ResourceKey};
+use crate::item::Item;
 use crate::message::{Blockers, Message};
 use crate::modes::{Layout, ModeTable};
 use crate::owner::ShutdownStage;
@@ -28,7 +29,6 @@ use crate::runtime::routing::routes::{Adoption, Connect};
 use crate::runtime::stats::totals::Totals;
 use crate::runtime::table::erased::{AnyLimits as _, AnyTable};
 use crate::runtime::table::shard::{Shard, ShardEntry};
-use crate::session::packet::Item;
 use crate::sync::Ordering;
 use crate::time::Time;
 

@@ -25,6 +25,7 @@ use super::erased::AnyLeases;
 use super::shard::{Shard, ShardEntry};
 use crate::credit::Credit as _;
 use crate::id::{LoanId, PeerId, ResourceKey};
+use crate::item::Item;
 use crate::message::Message;
 use crate::owner::{CompactOwner, Owner};
 use crate::resource::{Lending, ResourceType};
@@ -32,7 +33,6 @@ use crate::runtime::resource::Resource;
 use crate::runtime::resource::debtor_index::DebtorRelation;
 use crate::runtime::routing::routes::LeaseReview;
 use crate::runtime::table::erased::AnyTable as _;
-use crate::session::packet::Item;
 use crate::sync::Mutex;
 use crate::time::Time;
 

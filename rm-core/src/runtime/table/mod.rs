@@ -20,7 +20,7 @@
 //! [ledger](super::resource::compact) is compact.
 
 mod capacity;
-pub(super) mod erased;
+pub(crate) mod erased;
 mod first_loan;
 mod inputs;
 mod leases;
@@ -46,15 +46,15 @@ use super::resource::Resource;
 use super::routing::fragments::{Reassembly, escape_of};
 use super::routing::mismatch::any_resource;
 use super::settings::{Role, UNKNOWN};
-use crate::effect::Effects;
 use crate::handover::history::{MissingLedger, RootStatus};
 use crate::id::TypeId;
 use crate::id::{LoanId, PeerId, ResourceKey};
+use crate::item::Item;
 use crate::message::Message;
 use crate::owner::Owner;
+use crate::owner::effect::Effects;
 use crate::policy::Policy;
 use crate::resource::ResourceType;
-use crate::session::packet::Item;
 use crate::sync::{AtomicU64, IS_MODELLED, Mutex, Ordering};
 use crate::time::Time;
 

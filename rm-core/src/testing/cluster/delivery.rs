@@ -2,10 +2,10 @@
 //! of messages, request outcomes and notifications.
 
 use super::{Asked, Cluster, MESSAGES_MAX, Mail, Outcome};
-use crate::effect::{Effect, Effects};
 use crate::error::{Denied, LostReason};
 use crate::id::{PeerId, Token};
 use crate::owner::Owner;
+use crate::owner::effect::{Effect, Effects};
 use crate::resource::ResourceType;
 use crate::time::Time;
 

@@ -21,12 +21,12 @@ use super::hash::HashedMap;
 use super::identity::hash_message;
 use super::plan::{Fault, Input, Plan};
 use super::search::without_panic;
-use crate::effect::{Effect, Effects};
 use crate::error::{Denied, LostReason};
 use crate::id::{Order, PeerId, Token};
 use crate::message::Message;
 use crate::owner::Owner;
 use crate::owner::diagnostics::view::LinkNumbers;
+use crate::owner::effect::{Effect, Effects};
 use crate::resource::ResourceType;
 
 /// The ID of an owner state.

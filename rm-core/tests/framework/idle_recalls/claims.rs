@@ -9,11 +9,11 @@ use rm_core::credit::{Classes, Credit as _, Opaque};
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
 use rm_core::id::{LoanId, Order, Version};
+use rm_core::item::Item;
 use rm_core::message::{Claim, Message, Want};
 use rm_core::owner::Settings;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Domain, DomainSettings, Host, Role};
-use rm_core::session::packet::Item;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 
 use super::{LIMIT, Limit, QUOTA, TABLE, THRESHOLD};

@@ -9,9 +9,9 @@ use rm_core::credit::Units;
 use rm_core::deadlock::Probe;
 use rm_core::fake::FakeNetwork;
 use rm_core::id::{Incarnation, PeerId, ResourceKey, TypeId};
+use rm_core::item::Item;
 use rm_core::policy::Policy;
 use rm_core::runtime::{Acquire, AcquireError, Ask, Domain, Host};
-use rm_core::session::packet::Item;
 use rm_core::time::Time;
 
 use super::weights::Budget;

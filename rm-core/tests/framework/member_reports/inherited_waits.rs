@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use rm_core::cluster::LEDGER_LOANS_MAX;
+use rm_core::handover::report::LEDGER_LOANS_MAX;
 use rm_core::id::ResourceKey;
-use rm_core::session::packet::{Body, Item};
+use rm_core::item::Item;
+use rm_protocol::session::packet::Body;
 use rm_rwlock::RwCredit;
 
 use super::LEASE;
@@ -91,7 +92,7 @@ fn wait_ends_with_the_last_claim_after_a_join() {
 #[test]
 fn wait_ends_with_the_last_claim_after_more_views_than_a_member_remembers() {
     for (mut cluster, held) in with_and_without_a_ledger() {
-        (0..2 * rm_core::cluster::PAST_MAX).for_each(|_| cluster.change_to(&[1, 2]));
+        (0..2 * rm_core::handover::history::PAST_MAX).for_each(|_| cluster.change_to(&[1, 2]));
         assert!(!cluster.is_free(&held));
 
         cluster.say_claims(2, CLIENT);

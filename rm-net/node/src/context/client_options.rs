@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use rm_core::session::packet::HelloOptions;
 use rm_process::Unpoisoned as _;
+use rm_protocol::session::packet::HelloOptions;
 
 use super::NodeContext;
 use super::peer_table::PeerTable;

@@ -6,7 +6,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use rm_core::session::packet::Welcome;
+use rm_protocol::session::packet::Welcome;
 
 use crate::peer::connection::PendingConnection;
 

@@ -4,7 +4,7 @@
 //! proxy's callers cannot. While a resource has a [`Promise`], the proxy therefore defers a `Revoke`
 //! and all later messages about that resource. To the creditor, this is an ordinary network delay.
 //!
-//! [`ProxyLease`]: rm_core::session::ProxyLease
+//! [`ProxyLease`]: rm_protocol::session::ProxyLease
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -12,9 +12,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::{fmt, io};
 
 use rm_core::id::{PeerId, ResourceKey, TypeId};
+use rm_core::item::Item;
 use rm_core::message::Message;
 use rm_core::runtime::{Domain, WeakDomain};
-use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 use tokio::sync::{Notify, watch};

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use rm_core::id::PeerId;
 use rm_core::inspect::{Answer, Query};
-use rm_core::session::packet::Body;
 use rm_process::Unpoisoned as _;
+use rm_protocol::session::packet::Body;
 use tokio::sync::oneshot;
 
 use crate::error::InspectError;

@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rm_core::id::{PeerId, ResourceKey, TypeId};
+use rm_core::item::Item;
 use rm_core::runtime::{Host, Observation, ObserveAt};
-use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 use tokio::runtime::{Handle, RuntimeFlavor};

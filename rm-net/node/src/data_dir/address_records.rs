@@ -20,7 +20,7 @@ use std::sync::Mutex;
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
-use rm_core::session::lease::{LEASE_MAX, LEASE_MIN, LeaseTerms};
+use rm_core::lease::{LEASE_MAX, LEASE_MIN, LeaseTerms};
 use rm_process::Unpoisoned as _;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;

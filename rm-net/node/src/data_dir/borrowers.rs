@@ -24,8 +24,8 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
-use rm_core::cluster::Borrowers;
 use rm_core::id::{Boot, Incarnation, NodeId};
+use rm_protocol::cluster::Borrowers;
 
 use super::borrower_names::BorrowerNames;
 use crate::sys::durable::{create_private, found, staged};

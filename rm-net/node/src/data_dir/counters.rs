@@ -23,8 +23,9 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use rm_core::cluster::{MissingValues, SavedLedgers};
+use rm_core::handover::history::MissingValues;
 use rm_core::id::{ResourceKey, TypeId};
+use rm_protocol::cluster::SavedLedgers;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::sys::durable::{create_private, publish, staged};

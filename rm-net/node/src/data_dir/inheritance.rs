@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use rm_core::coordination::{EPOCH_MARGIN, Remembered};
 use rm_core::id::{Incarnation, ResourceKey};
-use rm_core::session::lease::{LEASE_MAX, LeaseTerms};
+use rm_core::lease::{LEASE_MAX, LeaseTerms};
 use rm_core::view::Origin;
+use rm_protocol::coordination::{EPOCH_MARGIN, Remembered};
 
 use super::address_records::ServerRecord;
 use super::borrowers::BorrowerList;

@@ -16,9 +16,10 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
-use rm_core::cluster::{MissingValues, SavedLedgers};
+use rm_core::handover::history::MissingValues;
 use rm_core::id::TypeId;
-use rm_core::session::lease::LEASE_MAX;
+use rm_core::lease::LEASE_MAX;
+use rm_protocol::cluster::SavedLedgers;
 use rm_wire::{append_ledger, take_ledger};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;

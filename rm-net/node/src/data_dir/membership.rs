@@ -17,11 +17,12 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use std::{fs, io};
 
-use rm_core::cluster::{MissingValues, SavedLedgers};
-use rm_core::coordination::{Remembered, SeenView};
-use rm_core::session::lease::{LEASE_DEFAULT, LEASE_MAX};
+use rm_core::handover::history::MissingValues;
+use rm_core::lease::{LEASE_DEFAULT, LEASE_MAX};
 use rm_core::view::Origin;
 use rm_process::{FixedPath, Unpoisoned as _};
+use rm_protocol::cluster::SavedLedgers;
+use rm_protocol::coordination::{Remembered, SeenView};
 use serde::{Deserialize, Serialize};
 
 use super::directory::{LockIdentity, LockedDir};

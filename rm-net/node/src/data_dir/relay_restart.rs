@@ -21,11 +21,12 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use rm_core::access::Identity;
 use rm_core::id::{LoanId, PeerId, Stamp};
+use rm_core::item::Item;
 use rm_core::runtime::SavedDomain;
-use rm_core::session::packet::{Body, Item, Packet};
-use rm_core::session::{SavedSequences, SavedSession, Ticket};
 use rm_core::time::Time;
 use rm_core::view::View;
+use rm_protocol::session::packet::{Body, Packet};
+use rm_protocol::session::{SavedSequences, SavedSession, Ticket};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::FORMAT;

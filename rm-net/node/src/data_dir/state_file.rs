@@ -12,8 +12,8 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use rm_core::id::NodeId;
-use rm_core::session::packet::{PREDECESSORS_MAX, Predecessor};
-use rm_core::session::{TICKET_BYTES, Ticket};
+use rm_protocol::session::packet::{PREDECESSORS_MAX, Predecessor};
+use rm_protocol::session::{TICKET_BYTES, Ticket};
 use serde::{Deserialize, Serialize};
 
 use super::directory::LockIdentity;

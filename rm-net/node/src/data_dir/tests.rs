@@ -1,6 +1,6 @@
 //! Tests of the data directory across restarts, failed writes, copies and changes of role.
 
-use rm_core::coordination::{Remembered, SeenView};
+use rm_protocol::coordination::{Remembered, SeenView};
 
 use super::membership::{MemberDir, RecordedCluster};
 use super::*;

@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rm_core::coordination::{BadRecord, LeaseChangeRefusal, Refusal};
-use rm_core::session::lease::BadLease;
+use rm_core::lease::BadLease;
+use rm_protocol::coordination::{BadRecord, LeaseChangeRefusal, Refusal};
 use thiserror::Error;
 
 /// Maximum number of etcd endpoints.

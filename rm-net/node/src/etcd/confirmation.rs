@@ -10,7 +10,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use rm_core::coordination::CONFIRMATION_LIMIT;
+use rm_protocol::coordination::CONFIRMATION_LIMIT;
 use serde::{Deserialize, Serialize};
 
 use super::generated::ResponseHeader;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use rm_core::id::Stamp;
-use rm_core::session::packet::{Body, Packet};
 use rm_core::time::Time;
+use rm_protocol::session::packet::{Body, Packet};
 
 /// Maximum size of a batch, which is below etcd's default request limit. Further messages are
 /// dropped until the batch has been written.
@@ -100,7 +100,7 @@ pub(super) fn messages_for(reg: u64, mut batch: Bytes) -> Vec<Body> {
 
 #[cfg(test)]
 mod tests {
-    use rm_core::cluster::{MemberNote, Report};
+    use rm_core::handover::report::{MemberNote, Report};
 
     use super::*;
 

@@ -22,10 +22,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::coordination::{Answer, Beat, Coordination, Probation, PromiseMessage, Record};
-use rm_core::session::lease::LeaseTerms;
-use rm_core::session::packet::Body;
+use rm_core::handover::report::PromiseMessage;
+use rm_core::lease::LeaseTerms;
 use rm_core::view::{RootId, View};
+use rm_protocol::coordination::{Answer, Beat, Coordination, Probation, Record};
+use rm_protocol::session::packet::Body;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -266,7 +267,7 @@ impl EtcdHandle {
     /// Fails if the weight is out of range.
     pub async fn set_weight(&self, weight: u32) -> Result<(), CoordinatorError> {
         if !(1..=rm_core::view::WEIGHT_MAX).contains(&weight) {
-            return Err(rm_core::coordination::BadRecord::Weight(weight).into());
+            return Err(rm_protocol::coordination::BadRecord::Weight(weight).into());
         }
         self.ask(DriverRequest::Weight(weight)).await;
         Ok(())

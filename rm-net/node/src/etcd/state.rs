@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use rm_core::coordination::SeenView;
 use rm_core::time::Time;
 use rm_core::view::{Member, View};
+use rm_protocol::coordination::SeenView;
 
 use super::CoordinatorError;
 

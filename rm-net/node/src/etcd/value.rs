@@ -26,10 +26,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rm_core::coordination::{Record, RecordState};
-use rm_core::session::lease::LeaseTerms;
-use rm_core::session::packet::Release;
+use rm_core::lease::LeaseTerms;
 use rm_core::view::{Ancestors, Member, MemberState, View};
+use rm_protocol::coordination::{Record, RecordState};
+use rm_protocol::session::packet::Release;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{escape, unescape};

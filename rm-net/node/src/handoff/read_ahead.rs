@@ -2,14 +2,14 @@
 //!
 //! **Invariants.** No effect is lost or reordered. A packet leaves the inbox and reaches the
 //! session under the inbox's lock, so a renewal overtakes only the packets that [allow
-//! it](rm_core::session::packet::Body::yields_to_renewals).
+//! it](rm_protocol::session::packet::Body::yields_to_renewals).
 
 use std::collections::VecDeque;
 
-use rm_core::session::packet::{Body, Packet};
-use rm_core::session::{Session, SessionEffects};
 use rm_core::sync::{Mutex, MutexGuard};
 use rm_core::time::Time;
+use rm_protocol::session::packet::{Body, Packet};
+use rm_protocol::session::{Session, SessionEffects};
 
 /// The state of a session, including which connection it currently uses.
 pub(crate) struct SessionState {

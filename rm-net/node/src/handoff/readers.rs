@@ -6,8 +6,8 @@
 
 use std::task::Waker;
 
-use rm_core::session::SharedReader;
 use rm_core::sync::{AtomicBool, Mutex, MutexGuard};
+use rm_protocol::session::SharedReader;
 
 use super::Signal;
 use super::read_mode::{ReadMode, Wake};

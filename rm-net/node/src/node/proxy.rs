@@ -7,11 +7,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use rm_core::item::Item;
 use rm_core::message::Message;
 use rm_core::runtime::SavedDomain;
-use rm_core::session::packet::Item;
-use rm_core::session::{DebtorSession, Ticket};
 use rm_process::Unpoisoned as _;
+use rm_protocol::session::{DebtorSession, Ticket};
 
 use super::Node;
 use super::relay_restart::restore_creditor;

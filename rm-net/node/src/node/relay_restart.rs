@@ -12,12 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::id::{Incarnation, NodeId, TypeId};
+use rm_core::item::Capital;
+use rm_core::lease::BadLease;
 use rm_core::resource::FIRST_CUSTOM_ID;
 use rm_core::runtime::{Domain, SavedDomain};
-use rm_core::session::packet::Capital;
-use rm_core::session::{BadLease, DebtorSession, Session, Ticket};
 use rm_core::view::RootId;
 use rm_process::Unpoisoned as _;
+use rm_protocol::session::{DebtorSession, Session, Ticket};
 
 use super::Node;
 use crate::client::Client;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rm_core::access::Identity;
-use rm_core::session::packet::{Hello, Packet};
 use rm_core::sync::{Mutex, MutexGuard};
+use rm_protocol::session::packet::{Hello, Packet};
 use rm_wire::frame::PacketCodec;
 use tokio::sync::Notify;
 use tokio_util::codec::{Decoder as _, Encoder as _};

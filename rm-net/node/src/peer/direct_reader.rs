@@ -30,10 +30,10 @@ use std::time::Duration;
 
 use rm_core::id::PeerId;
 use rm_core::message::Message;
-use rm_core::session::packet::{Body, Packet};
-use rm_core::session::{SessionEffect, SessionEffects};
 use rm_core::time::Time;
 use rm_process::Process;
+use rm_protocol::session::packet::{Body, Packet};
+use rm_protocol::session::{SessionEffect, SessionEffects};
 use tokio::runtime::{Handle, Id};
 
 use super::connection::Connection;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use rm_core::session::{CreditorSession, SavedSession, Session, SessionEffect, SessionEffects};
 use rm_core::time::Time;
+use rm_protocol::session::{CreditorSession, SavedSession, Session, SessionEffect, SessionEffects};
 
 use super::{Handler, Peer, forward_effects};
 use crate::sys::clock::read_lease_clock;

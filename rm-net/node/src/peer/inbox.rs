@@ -6,7 +6,8 @@
 use std::io;
 
 use bytes::BytesMut;
-use rm_core::session::packet::{Body, Item, Packet};
+use rm_core::item::Item;
+use rm_protocol::session::packet::{Body, Packet};
 use rm_wire::frame::PacketCodec;
 use tokio_util::codec::Decoder as _;
 

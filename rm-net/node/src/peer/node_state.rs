@@ -7,15 +7,16 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Arc, OnceLock, RwLock};
 
 use rm_core::access::Identity;
-use rm_core::cluster::borrower::Borrower;
 use rm_core::id::Stamp;
+use rm_core::lease::LeaseTerms;
 use rm_core::runtime::{Domain, WeakDomain};
-use rm_core::session::packet::{Body, Packet};
-use rm_core::session::{LeaseTerms, Membership};
 use rm_core::time::Time;
 use rm_core::timestamp::STAMP_MAX;
 use rm_core::view::View;
 use rm_process::Unpoisoned as _;
+use rm_protocol::cluster::borrower::Borrower;
+use rm_protocol::session::Membership;
+use rm_protocol::session::packet::{Body, Packet};
 use tokio::sync::watch;
 
 use super::Peer;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::session::packet::{Body, EarlyData, Packet};
-use rm_core::session::{EndReason, Session, SessionEffect, SessionEffects};
 use rm_core::time::Time;
+use rm_protocol::session::packet::{Body, EarlyData, Packet};
+use rm_protocol::session::{EndReason, Session, SessionEffect, SessionEffects};
 
 use super::connection::Connection;
 use super::ending::Ending;

@@ -13,10 +13,10 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use rm_core::session::Session;
-use rm_core::session::lease::LEASE_MIN;
-use rm_core::session::packet::Packet;
+use rm_core::lease::LEASE_MIN;
 use rm_core::time::Time;
+use rm_protocol::session::Session;
+use rm_protocol::session::packet::Packet;
 
 use super::connection::Connection;
 use super::inbox::Inbox;

@@ -12,10 +12,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::session::packet::{Body, RefuseCode};
-use rm_core::session::{CreditorSession, EndReason, SessionEffects};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
+use rm_protocol::session::packet::{Body, RefuseCode};
+use rm_protocol::session::{CreditorSession, EndReason, SessionEffects};
 
 use super::ending::Ending;
 use super::inbox::{Inbox, InputFailure};

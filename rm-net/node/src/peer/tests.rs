@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rm_core::id::Boot;
-use rm_core::session::packet::{Hello, Release, WIRE_VERSION};
-use rm_core::session::{CreditorConfig, CreditorSession, LeaseTerms};
+use rm_core::lease::LeaseTerms;
+use rm_protocol::session::packet::{Hello, Release, WIRE_VERSION};
+use rm_protocol::session::{CreditorConfig, CreditorSession};
 use rm_wire::frame::PacketCodec;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpStream};

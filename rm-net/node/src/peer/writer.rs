@@ -11,10 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Buf;
+use rm_core::item::Item;
 use rm_core::message::Message;
-use rm_core::session::buffers::ITEMS;
-use rm_core::session::packet::{Body, Item};
-use rm_core::session::{Membership, Session};
+use rm_protocol::session::buffers::ITEMS;
+use rm_protocol::session::packet::Body;
+use rm_protocol::session::{Membership, Session};
 use tokio::runtime::Handle;
 use tokio_util::codec::Encoder as _;
 

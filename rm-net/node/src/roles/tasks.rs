@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use rm_core::session::lease::LEASE_DEFAULT;
+use rm_core::lease::LEASE_DEFAULT;
 use rm_process::{ProcessBound, Unpoisoned as _};
 
 use crate::client::Client;

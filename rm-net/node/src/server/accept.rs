@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::runtime::Host as _;
-use rm_core::session::packet::{Body, RefuseCode};
+use rm_protocol::session::packet::{Body, RefuseCode};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use rm_core::session::lease::DRIFT_PER_MILLE;
+use rm_core::lease::DRIFT_PER_MILLE;
 use rm_core::time::Time;
 
 /// The comparison of one session's clock with the local clock.

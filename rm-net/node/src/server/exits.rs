@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use rm_core::access::Identity;
 use rm_core::runtime::Domain;
-use rm_core::session::TerminationReason;
-use rm_core::session::packet::Hello;
+use rm_protocol::session::TerminationReason;
+use rm_protocol::session::packet::Hello;
 
 use super::Server;
 use crate::peer::Peer;

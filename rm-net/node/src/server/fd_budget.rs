@@ -4,8 +4,8 @@
 use rm_core::access::Identity;
 use rm_core::inspect::HealthView;
 use rm_core::runtime::Host as _;
-use rm_core::session::Refusal;
-use rm_core::session::packet::{Hello, RefuseCode};
+use rm_protocol::session::Refusal;
+use rm_protocol::session::packet::{Hello, RefuseCode};
 
 use super::Server;
 use super::access::CallerRole;

@@ -13,13 +13,14 @@
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use rm_core::cluster::{Adopted, Frozen, Lender, Route, SavedLedgers};
 use rm_core::id::PeerId;
+use rm_core::item::OrphanRenewal;
 use rm_core::runtime::Host as _;
-use rm_core::session::packet::{Body, OrphanRenewal};
 use rm_core::time::Time;
 use rm_core::view::View;
 use rm_process::Unpoisoned as _;
+use rm_protocol::cluster::{Adopted, Frozen, Lender, Route, SavedLedgers};
+use rm_protocol::session::packet::Body;
 
 use super::Server;
 use crate::peer::Peer;

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rm_core::cluster::SavedLedgers;
 use rm_core::inspect::NodeRole;
 use rm_core::runtime::Host as _;
 use rm_process::Unpoisoned as _;
+use rm_protocol::cluster::SavedLedgers;
 
 use super::Server;
 use crate::data_dir::LoanNotes;

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::cluster::Lender;
 use rm_core::inspect::{
     CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, NodeState, WARNINGS_MAX,
 };
 use rm_core::runtime::Host as _;
-use rm_core::session::packet::WIRE_VERSION;
 use rm_core::time::Time;
 use rm_core::view::{MemberState, RootId, View};
+use rm_protocol::cluster::Lender;
+use rm_protocol::session::packet::WIRE_VERSION;
 
 use super::client_certificates::CertifiedClient;
 use super::{SESSIONS_MAX, Server};

@@ -14,8 +14,8 @@ use rm_core::inspect::{
 };
 use rm_core::policy::Decision;
 use rm_core::runtime::{Domain, Host as _, WeakDomain};
-use rm_core::session::packet::Body;
 use rm_process::Unpoisoned as _;
+use rm_protocol::session::packet::Body;
 
 use self::merge::PartialAnswer;
 use self::round::Round;

@@ -5,9 +5,9 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use rm_core::session::packet::{Body, RefuseCode};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
+use rm_protocol::session::packet::{Body, RefuseCode};
 
 use crate::context::warning_kind::REFUSED;
 

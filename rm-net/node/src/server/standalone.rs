@@ -12,9 +12,9 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use rm_core::coordination::EPOCH_MARGIN;
 use rm_core::runtime::Host as _;
 use rm_core::time::Time;
+use rm_protocol::coordination::EPOCH_MARGIN;
 
 use super::Server;
 use crate::context::first_loans::FirstLoans;

@@ -8,9 +8,9 @@
 
 use std::sync::Mutex;
 
+use rm_core::item::Item;
 use rm_core::message::Message;
 use rm_core::runtime::{Domain, Host as _, Quota};
-use rm_core::session::packet::Item;
 use rm_process::Unpoisoned as _;
 
 use super::Server;

@@ -1,7 +1,7 @@
 //! The identity of this process: its host name, and the secret *ticket* with which each run of the
 //! process proves its identity.
 
-use rm_core::session::Ticket;
+use rm_protocol::session::Ticket;
 
 use crate::sys::clock::stamp_now;
 use crate::sys::os;

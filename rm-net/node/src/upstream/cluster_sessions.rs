@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use rm_core::id::PeerId;
-use rm_core::session::LeaseTerms;
+use rm_core::lease::LeaseTerms;
 use rm_core::view::{RootId, View};
 use rm_process::Unpoisoned as _;
 use tokio::sync::{oneshot, watch};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::session::lease::LEASE_DEFAULT;
+use rm_core::lease::LEASE_DEFAULT;
 
 use crate::context::NodeContext;
 

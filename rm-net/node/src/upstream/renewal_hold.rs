@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rm_core::cluster::borrower::Debtors;
+use rm_protocol::cluster::borrower::Debtors;
 
 use crate::context::NodeContext;
 use crate::peer::Peer;

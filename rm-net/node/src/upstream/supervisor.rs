@@ -18,14 +18,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::access::Identity;
-use rm_core::cluster::borrower::{
-    BorrowerSession, Connectivity, CreditorKind, PAUSE_MAX, PAUSE_MIN, RelayWait,
-};
 use rm_core::id::{Boot, Incarnation, PeerId};
 use rm_core::runtime::Host as _;
-use rm_core::session::packet::Welcome;
-use rm_core::session::{DebtorConfig, DebtorSession, Session};
 use rm_core::view::{RootId, View};
+use rm_protocol::cluster::borrower::{
+    BorrowerSession, Connectivity, CreditorKind, PAUSE_MAX, PAUSE_MIN, RelayWait,
+};
+use rm_protocol::session::packet::Welcome;
+use rm_protocol::session::{DebtorConfig, DebtorSession, Session};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rm_core::id::Stamp;
-use rm_core::session::packet::{Body, Hello, HelloOptions, Packet, Release, WIRE_VERSION};
 use rm_core::view::View;
+use rm_protocol::session::packet::{Body, Hello, HelloOptions, Packet, Release, WIRE_VERSION};
 use rm_wire::frame::PacketCodec;
 use tokio_util::codec::{Decoder as _, Encoder as _};
 

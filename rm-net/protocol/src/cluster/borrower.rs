@@ -14,12 +14,14 @@ pub use self::connectivity::{Connectivity, Outage};
 use self::prefetches::Prefetches;
 pub use self::relay_wait::{CreditorKind, Debtors, RelayWait};
 pub use self::session::{BorrowerSession, Renewal};
-use crate::runtime::{Domain, Prefetch};
-use crate::session::packet::{EARLY_ITEMS_MAX, Item};
+use rm_core::item::Item;
+use rm_core::runtime::{Domain, Prefetch};
+use rm_core::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
+use rm_core::time::Time;
+use rm_core::view::{Member, RootId, View};
+
+use crate::session::packet::EARLY_ITEMS_MAX;
 use crate::session::{DebtorSession, SessionEffects};
-use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
-use crate::time::Time;
-use crate::view::{Member, RootId, View};
 
 /// Initial pause between attempts to connect. Each further pause is twice as long.
 pub const PAUSE_MIN: Duration = Duration::from_millis(10);

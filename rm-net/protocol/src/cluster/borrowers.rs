@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::id::Incarnation;
+use rm_core::id::Incarnation;
 
 /// The set of processes that may have valid loans from a root, including loans made before the root
 /// restarted.
@@ -91,8 +91,9 @@ impl Borrowers {
 
 #[cfg(test)]
 mod tests {
+    use rm_core::id::{Boot, NodeId};
+
     use super::*;
-    use crate::id::{Boot, NodeId};
 
     fn incarnation(boot: u64) -> Incarnation {
         Incarnation {

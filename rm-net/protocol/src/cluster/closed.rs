@@ -12,11 +12,11 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::handover::lists::RUNS_MAX;
-use crate::handover::report::MemberNote;
-use crate::id::Incarnation;
-use crate::time::Time;
-use crate::view::{Member, RootId, View};
+use rm_core::handover::lists::RUNS_MAX;
+use rm_core::handover::report::MemberNote;
+use rm_core::id::Incarnation;
+use rm_core::time::Time;
+use rm_core::view::{Member, RootId, View};
 
 /// Maximum number of closed process incarnations that a member remembers. The oldest entry is
 /// dropped first.
@@ -156,8 +156,9 @@ impl ClosedLog {
 
 #[cfg(test)]
 mod tests {
+    use rm_core::id::{Boot, NodeId};
+
     use super::*;
-    use crate::id::{Boot, NodeId};
 
     const LEASE: Duration = Duration::from_secs(15);
 

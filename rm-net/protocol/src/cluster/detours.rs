@@ -15,8 +15,8 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::time::Time;
-use crate::view::{RootId, View};
+use rm_core::time::Time;
+use rm_core::view::{RootId, View};
 
 /// The path of a message between two members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 //! view changes.
 //!
 //! The lender drives a [`Domain`] (a node's set of resources) in the
-//! [`Root`](crate::runtime::Role::Root) role. That domain holds no locks itself. The member's own
+//! [`Root`](rm_core::runtime::Role::Root) role. That domain holds no locks itself. The member's own
 //! process borrows from the lender like any other debtor, so the process keeps its locks if the
 //! lender is evicted from the cluster.
 //!
@@ -20,7 +20,7 @@
 //!    membership is valid. From then on, no previous root grants or extends a loan. Each resource
 //!    is restored from its newest copy, provided that every root to which that copy was assigned is
 //!    still a member. Otherwise the resource is treated as having no ledger, and
-//!    [`history`](crate::handover::history) determines its state.
+//!    [`history`](rm_core::handover::history) determines its state.
 //!
 //! The loans that have moved stay valid meanwhile, through [`renewals`].
 //!
@@ -40,6 +40,19 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rm_core::driver::OwnList;
+use rm_core::handover::history::History;
+use rm_core::handover::lists::{BorrowerEntries, ListCopies};
+use rm_core::handover::pseudo_debtors::PseudoDebtors;
+use rm_core::handover::report::{Report, ReportedLedger};
+use rm_core::id::{Incarnation, PeerId, ResourceKey, TypeId};
+use rm_core::lease::LeaseTerms;
+use rm_core::runtime::{Domain, WeakDomain};
+use rm_core::semaphore_limits::Limits;
+use rm_core::sync::Mutex;
+use rm_core::time::Time;
+use rm_core::view::{RootId, View};
+
 use self::activation::PendingActivation;
 use self::copies::{Copies, LedgerCopy};
 use self::renewals::Renewals;
@@ -50,19 +63,7 @@ use self::waiting::ClaimWait;
 use super::closed::ClosedLog;
 use super::detours::Detours;
 use super::reporting::{Arrival, Reporting};
-use crate::handover::history::History;
-use crate::handover::lists::{BorrowerEntries, ListCopies};
-use crate::handover::pseudo_debtors::PseudoDebtors;
-use crate::handover::report::{Report, ReportedLedger};
-use crate::id::{Incarnation, PeerId, ResourceKey, TypeId};
-use crate::lease::LeaseTerms;
-use crate::runtime::own_list::OwnList;
-use crate::runtime::{Domain, WeakDomain};
-use crate::semaphore_limits::Limits;
 use crate::session::packet::Body;
-use crate::sync::Mutex;
-use crate::time::Time;
-use crate::view::{RootId, View};
 
 mod activation;
 mod awaited;
@@ -338,6 +339,7 @@ impl Lender {
                 let member = members.find(|member| member.id() == from)?;
                 let member = &*String::from_utf8_lossy(&member.name);
                 tracing::error!(
+                    target: "rm_core::cluster::lender",
                     member,
                     "a member runs a release before 0.1.4: granting nothing until it is upgraded to 0.1.6 or stopped"
                 );

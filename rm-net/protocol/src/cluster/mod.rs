@@ -7,10 +7,10 @@
 //! claims them from the next lender. A client is only a borrower. Recovery is described in
 //! `docs/internals/recovery.md`.
 //!
-//! A node's lender and borrower are both pure state machines. Their logic is in this module and in
-//! [`owner`](crate::owner), and the driver provides I/O and clocks.
+//! The lender and the borrower perform no I/O and read no clock of their own. They call the node's
+//! [`Domain`](rm_core::runtime::Domain), which locks the mutexes of its resources. Their logic is in
+//! this module and in [`owner`](rm_core::owner).
 
-#[doc(hidden)]
 pub mod borrower;
 mod borrowers;
 mod closed;
@@ -18,16 +18,6 @@ mod detours;
 mod lender;
 mod reporting;
 
-pub use crate::handover::history::{MissingValues, PAST_MAX};
-pub use crate::handover::lists::{
-    BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers, RUNS_MAX,
-};
-pub use crate::handover::pseudo_debtors::is_pseudo_debtor;
-pub use crate::handover::report::{
-    DOUBTED_TYPES_MAX, LEDGER_LOANS_MAX, MemberNote, PART_BYTES, PART_LEDGERS_MAX, Report,
-    ReportedLedger, ReportedPast, ReportedRenewals,
-};
-pub use crate::handover::summary::{NameSummary, PATTERNS_MAX, SummaryPattern};
 pub use borrowers::Borrowers;
 pub use closed::CLOSED_MAX;
 pub use detours::Route;

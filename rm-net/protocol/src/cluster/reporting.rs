@@ -16,14 +16,14 @@ use core::ops::Range;
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use crate::handover::lists::{BorrowerEntry, KeptBorrowers, batch_len};
-use crate::handover::report::{
+use rm_core::handover::lists::{BorrowerEntry, KeptBorrowers, batch_len};
+use rm_core::handover::report::{
     PART_BYTES, PART_LEDGERS_MAX, Report, ReportedHistory, ReportedLedger, ReportedPast,
 };
-use crate::id::Incarnation;
-use crate::lease::LeaseTerms;
-use crate::time::Time;
-use crate::view::RootId;
+use rm_core::id::Incarnation;
+use rm_core::lease::LeaseTerms;
+use rm_core::time::Time;
+use rm_core::view::RootId;
 
 /// Maximum retransmission interval for an unacknowledged part of a report. The interval is 1/32 of
 /// the lease if that is shorter.
@@ -417,7 +417,7 @@ mod tests {
         let part = |part| Report {
             part,
             is_last: part + 1 == PARTS,
-            renewals: Some(crate::cluster::ReportedRenewals {
+            renewals: Some(rm_core::handover::report::ReportedRenewals {
                 floor: Duration::ZERO,
                 pause: Duration::ZERO,
             }),

@@ -15,9 +15,9 @@
 
 use core::time::Duration;
 
-use crate::lease::LeaseTerms;
-use crate::time::Time;
-use crate::view::{Member, MemberState};
+use rm_core::lease::LeaseTerms;
+use rm_core::time::Time;
+use rm_core::view::{Member, MemberState};
 
 use super::{Coordination, EPOCH_MARGIN};
 

@@ -13,8 +13,8 @@
 
 use core::time::Duration;
 
-use crate::lease::LeaseTerms;
-use crate::time::Time;
+use rm_core::lease::LeaseTerms;
+use rm_core::time::Time;
 
 use super::Coordination;
 use super::store::Snapshot;

@@ -10,8 +10,8 @@
 
 use std::sync::Arc;
 
-use crate::time::Time;
-use crate::view::View;
+use rm_core::time::Time;
+use rm_core::view::View;
 
 use super::{Coordination, MembershipPhase, Refusal, Remembered};
 

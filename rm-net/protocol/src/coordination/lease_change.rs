@@ -14,9 +14,8 @@
 
 use core::time::Duration;
 
+use rm_core::lease::LeaseTerms;
 use thiserror::Error;
-
-use crate::lease::LeaseTerms;
 
 use super::store::{Change, Compare, Key, Snapshot, Transaction};
 

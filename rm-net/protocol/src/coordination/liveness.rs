@@ -13,8 +13,8 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::time::{Time, saturating_nanos};
-use crate::view::View;
+use rm_core::time::{Time, saturating_nanos};
+use rm_core::view::View;
 
 use super::store::{Record, RecordKey, Snapshot};
 

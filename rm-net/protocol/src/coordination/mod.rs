@@ -75,14 +75,13 @@ mod tests;
 use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::lease::{GUARD, LeaseTerms};
-use crate::time::Time;
-use crate::view::View;
+use rm_core::lease::{GUARD, LeaseTerms};
+use rm_core::time::Time;
+use rm_core::view::View;
 
 pub use self::confirmation::CONFIRMATION_LIMIT;
 pub use self::lease_change::{LeaseChange, LeaseChangeRefusal};
 pub use self::probation::Probation;
-pub use self::promises::PromiseMessage;
 pub use self::recovery::{EPOCH_MARGIN, Remembered, SeenView};
 pub use self::refusal::{LOST_PAST, Refusal};
 pub use self::store::{

@@ -11,9 +11,9 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use crate::lease::LeaseTerms;
-use crate::time::Time;
-use crate::view::{MEMBERS_MAX, Member, Origin, View};
+use rm_core::lease::LeaseTerms;
+use rm_core::time::Time;
+use rm_core::view::{MEMBERS_MAX, Member, Origin, View};
 
 use super::liveness::LastHeartbeat;
 use super::store::{Change, Compare, Key, RecordState, Transaction};

@@ -17,8 +17,8 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use crate::time::Time;
-use crate::view::{MEMBERS_MAX, Member, MemberState, View};
+use rm_core::time::Time;
+use rm_core::view::{MEMBERS_MAX, Member, MemberState, View};
 
 use super::Coordination;
 use super::liveness::LastHeartbeat;

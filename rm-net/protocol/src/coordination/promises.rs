@@ -24,27 +24,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::lease::LeaseTerms;
-use crate::time::Time;
-use crate::view::{Member, RootId, View};
+use rm_core::handover::report::PromiseMessage;
+use rm_core::lease::LeaseTerms;
+use rm_core::time::Time;
+use rm_core::view::{Member, RootId, View};
 
 use super::store::{RecordState, Snapshot};
 use super::{Coordination, MembershipPhase};
-
-/// A request for a promise, or the promise that answers it. A promise repeats its request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
-pub struct PromiseMessage {
-    /// The epoch of the requester's view.
-    pub epoch: u32,
-    /// The requester's registration number.
-    pub requester: u64,
-    /// The time of the request on the requester's clock.
-    pub sent: Time,
-}
 
 /// The promises that a node has given and received.
 #[derive(Clone, Debug, Default)]

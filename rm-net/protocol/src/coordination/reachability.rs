@@ -18,10 +18,11 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
+use rm_core::time::Time;
+use rm_core::view::{Member, MemberState, View};
+
 use super::liveness::LastHeartbeat;
 use super::{Coordination, Refusal};
-use crate::time::Time;
-use crate::view::{Member, MemberState, View};
 
 /// How long a node waits to be reached before it reports a problem.
 const REPORTED_AFTER: Duration = Duration::from_secs(5);

@@ -25,9 +25,9 @@
 
 use core::time::Duration;
 
-use crate::lease::LeaseTerms;
-use crate::time::Time;
-use crate::view::{Ancestors, Origin, View};
+use rm_core::lease::LeaseTerms;
+use rm_core::time::Time;
+use rm_core::view::{Ancestors, Origin, View};
 
 use super::store::{Change, Compare, Key, Snapshot, Transaction};
 use super::{Command, Coordination, MembershipPhase};

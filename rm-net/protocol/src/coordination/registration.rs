@@ -2,8 +2,8 @@
 
 use core::time::Duration;
 
-use crate::lease::LeaseTerms;
-use crate::time::Time;
+use rm_core::lease::LeaseTerms;
+use rm_core::time::Time;
 
 use super::probation::FIRST_PROBATION_MAX;
 use super::refusal::Refusal;

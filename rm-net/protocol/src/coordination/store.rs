@@ -16,11 +16,10 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use rm_core::id::BadName;
+use rm_core::lease::LeaseTerms;
+use rm_core::view::{ADDRESS_BYTES_MAX, Member, MemberState, View, WEIGHT_MAX};
 use thiserror::Error;
-
-use crate::id::BadName;
-use crate::lease::LeaseTerms;
-use crate::view::{ADDRESS_BYTES_MAX, Member, MemberState, View, WEIGHT_MAX};
 
 /// The key of one registration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -6,10 +6,10 @@ mod reachability;
 use core::time::Duration;
 use std::sync::Arc;
 
+use rm_core::lease::LEASE_DEFAULT;
+use rm_core::view::{ANCESTORS_MAX, MemberState, View};
+
 use super::*;
-use crate::lease::LEASE_DEFAULT;
-use crate::view::ANCESTORS_MAX;
-use crate::view::{MemberState, View};
 
 const M: Duration = Duration::from_secs(4);
 const MS: Duration = Duration::from_millis(1);

@@ -4,8 +4,9 @@
 use core::cell::Cell;
 use std::thread::LocalKey;
 
+use rm_core::item::Item;
+
 use super::SessionEffect;
-use super::packet::Item;
 
 /// Maximum capacity of a list that is kept for reuse.
 const CAPACITY_MAX: usize = 16;

@@ -26,18 +26,19 @@
 
 use core::time::Duration;
 
-use crate::credit::Opaque;
-use crate::id::{Boot, Incarnation, NodeId};
-use crate::message::Message;
-use crate::time::Time;
+use rm_core::credit::Opaque;
+use rm_core::id::{Boot, Incarnation, NodeId};
+use rm_core::item::Item;
+use rm_core::lease::{BadLease, CreditorLease, LeaseTerms};
+use rm_core::message::Message;
+use rm_core::time::Time;
 
 use super::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects, TerminationReason};
 use super::link::{Data, SessionLink, SessionSide, driver_packet, earliest, link_accessors};
-use super::packet::{Body, EarlyData, Hello, Item, RefuseCode, Release, WIRE_VERSION, Welcome};
+use super::packet::{Body, EarlyData, Hello, RefuseCode, Release, WIRE_VERSION, Welcome};
 use super::priority::Queued;
 use super::saved::SavedSession;
 use super::sequence::{CannotResume, Window, WindowFull};
-use crate::lease::{BadLease, CreditorLease, LeaseTerms};
 
 /// A creditor's session settings, which are the same for all its sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +69,7 @@ pub enum Membership {
     /// The creditor is a confirmed member and is the root of the credit that it lends.
     Good,
     /// The creditor lends credit that it has borrowed. Contains the time left on its own lease, by
-    /// its local clock ([`Domain::valid_for`](crate::runtime::Domain::valid_for)). The leases that
+    /// its local clock ([`Domain::valid_for`](rm_core::runtime::Domain::valid_for)). The leases that
     /// it grants must not be longer.
     Within(Duration),
     /// The creditor may have been evicted, or has no session with its own creditor. It answers no
@@ -354,7 +355,6 @@ impl CreditorSession {
     }
 
     /// Sets the number of revocations that wait for the borrower list.
-    #[doc(hidden)]
     pub fn on_revocations_held(&mut self, count: usize) {
         self.note_revocation_deadline();
         self.revocations.held = count;
@@ -370,7 +370,6 @@ impl CreditorSession {
     }
 
     /// Queues a packet that the driver handles on both sides.
-    #[doc(hidden)]
     pub fn push_out_of_band(&mut self, body: Body) -> Queued {
         self.link.out_of_band.push(body)
     }

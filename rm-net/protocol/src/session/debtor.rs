@@ -28,8 +28,10 @@
 
 use core::time::Duration;
 
-use crate::id::Boot;
-use crate::time::Time;
+use rm_core::id::Boot;
+use rm_core::item::{Capital, Item};
+use rm_core::lease::{DebtorLease, LeaseTerms};
+use rm_core::time::Time;
 
 use self::renewal::IdleRequest;
 use self::resume::Resuming;
@@ -39,11 +41,10 @@ use super::effect::{
 use super::link::{
     Data, SessionLink, driver_packet, earliest, has_grant, link_accessors, unexpected,
 };
-use super::packet::{Body, Capital, Hello, Item, Welcome};
+use super::packet::{Body, Hello, Welcome};
 use super::priority::Queued;
 use super::sequence::{Outgoing, Window, WindowFull};
 use super::ticket::Ticket;
-use crate::lease::{DebtorLease, LeaseTerms};
 
 /// The settings with which a debtor opens a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +63,7 @@ pub struct DebtorConfig {
     /// The creditor's expected registration number, or 0 to accept any.
     pub reg: u64,
     /// The total credit per resource that the debtor defines for each of its resource types
-    /// ([`Domain::capitals`](crate::runtime::Domain::capitals)).
+    /// ([`Domain::capitals`](rm_core::runtime::Domain::capitals)).
     pub capitals: Vec<Capital>,
     /// The limit on messages that the creditor has not yet acknowledged.
     pub window: Window,
@@ -212,7 +213,6 @@ impl DebtorSession {
     }
 
     /// Queues a packet that the driver handles on both sides.
-    #[doc(hidden)]
     pub fn push_out_of_band(&mut self, body: Body) -> Queued {
         // An idle lease cannot cover the orphaned loans, so an ordinary renewal must come first.
         if let (Body::RenewOrphans(_), DebtorState::Live(live)) = (&body, &mut self.state) {

@@ -5,15 +5,15 @@
 //! session notifies the creditor, which then reclaims the loans, so the holds must be marked as
 //! lost before that packet is sent.
 
+use rm_core::item::Item;
+use rm_core::lease::BadLease;
+use rm_core::time::Time;
 use rm_process::escape_text;
 use thiserror::Error;
 
-use crate::time::Time;
-
 use super::buffers::{EFFECTS, ITEMS};
-use super::packet::{Item, RefuseCode, WIRE_VERSION, Welcome};
+use super::packet::{RefuseCode, WIRE_VERSION, Welcome};
 use super::sequence::{AckBeyondSent, CannotResume, Gap, WindowFull};
-use crate::lease::BadLease;
 
 /// An event that a session reports to its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,7 +104,6 @@ impl SessionEffects {
     }
 
     /// Moves all effects of `later` to the end of this list.
-    #[doc(hidden)]
     #[inline]
     pub fn append(&mut self, later: &mut Self) {
         if !later.is_empty() {
@@ -224,7 +223,6 @@ pub enum TerminationReason {
 impl TerminationReason {
     /// Returns `true` if the debtor uses no credit of any creditor, and never borrows again. The end
     /// of one session does not show that.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_final_close(&self) -> bool {
         matches!(self, Self::Bye { is_final: true, .. } | Self::Exited)

@@ -2,12 +2,14 @@
 
 use core::time::Duration;
 
-use super::packet::{Body, Hello, Item};
+use rm_core::item::Item;
+use rm_core::time::Time;
+
+use super::packet::{Body, Hello};
 use super::{
     CannotResume, CreditorSession, DebtorSession, EndReason, Membership, Queued, SessionEffects,
     Window, WindowFull,
 };
-use crate::time::Time;
 
 /// The limit on the number and total size of the messages in one packet.
 const BATCH: Window = Window {
@@ -39,7 +41,6 @@ impl Session {
     }
 
     /// Queues a packet that the driver handles on both sides.
-    #[doc(hidden)]
     pub fn push_out_of_band(&mut self, body: Body) -> Queued {
         match self {
             Self::Creditor(session) => session.push_out_of_band(body),
@@ -57,7 +58,6 @@ impl Session {
 
     /// Returns the duration of the last ordinary lease that was granted. A relay grants less than
     /// the session's terms allow.
-    #[doc(hidden)]
     #[must_use]
     pub const fn granted_lease(&self) -> Option<Duration> {
         match self {

@@ -16,11 +16,12 @@
 
 use core::time::Duration;
 
-use crate::message::Message;
-use crate::time::Time;
+use rm_core::item::Item;
+use rm_core::message::Message;
+use rm_core::time::Time;
 
 use super::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects};
-use super::packet::{Body, Item};
+use super::packet::Body;
 use super::priority::OutOfBand;
 use super::saved::SavedSequences;
 use super::sequence::{CannotResume, IN_FLIGHT, Incoming, Outgoing, Window, WindowFull};

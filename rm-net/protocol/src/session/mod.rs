@@ -5,7 +5,7 @@
 //!
 //! A session connects a *debtor*, which borrows credit, to a *creditor*, which lends it. It carries
 //! credit messages in both directions, in order and exactly once ([`sequence`]). One lease covers
-//! all credit lent over the session ([`lease`]). [`DebtorSession`] and [`CreditorSession`]
+//! all credit lent over the session ([`lease`](rm_core::lease)). [`DebtorSession`] and [`CreditorSession`]
 //! implement the two sides, and [`CreditorSessions`] decides which sessions to admit. All three are
 //! pure state machines that take the time as an input and return their effects as data.
 //!
@@ -31,15 +31,15 @@
 //! # Driving a session
 //!
 //! ```
-//! # mod rm_net { pub use rm_core as framework; }
-//! use rm_net::framework::access::Identity;
-//! use rm_net::framework::id::{Boot, PeerId};
-//! use rm_net::framework::session::{
+//! use rm_core::access::Identity;
+//! use rm_core::id::{Boot, PeerId};
+//! use rm_core::lease::LeaseTerms;
+//! use rm_core::time::Time;
+//! use rm_protocol::session::{
 //!     Admission, CreditorConfig, CreditorSession, CreditorSessions, DebtorConfig, DebtorSession,
-//!     LeaseTerms, Membership, SessionEffect, SessionEffects, Ticket, Window, check_ticket,
+//!     Membership, SessionEffect, SessionEffects, Ticket, Window, check_ticket,
 //! };
-//! use rm_net::framework::session::packet::Body;
-//! use rm_net::framework::time::Time;
+//! use rm_protocol::session::packet::Body;
 //! use std::time::Duration;
 //!
 //! let (now, batch) = (Time::ZERO, Window::default());
@@ -95,7 +95,8 @@
 //!   unusable.
 //! * Call `on_tick` at `next_tick`. Ticks only mark work as due and `transmit` performs it, so a
 //!   blocked socket causes no work.
-//! * If a creditor's clock has jumped, read the sockets before calling `on_tick` ([`JumpWatch`]).
+//! * If a creditor's clock has jumped, read the sockets before calling `on_tick`
+//!   ([`JumpWatch`](rm_core::lease::JumpWatch)).
 //! * Fill in the epoch and the timestamp of each outgoing packet, and adopt those of incoming
 //!   packets after [`check_stamp`]. The state machines see only the [`Body`](packet::Body).
 //! * On each use of a guard, call [`DebtorSession::is_valid`] or compare the clock with
@@ -114,9 +115,7 @@
 //! When a creditor dies, its debtors claim their loans from the next root. See
 //! [`cluster`](crate::cluster).
 
-#[doc(hidden)]
 pub mod buffers;
-pub(crate) mod hold_query;
 pub mod packet;
 pub mod sequence;
 
@@ -127,7 +126,6 @@ mod either;
 mod link;
 mod priority;
 mod proxy;
-mod redaction;
 mod registry;
 mod saved;
 mod shared_reader;
@@ -135,10 +133,6 @@ mod shared_reader;
 mod testing;
 mod ticket;
 
-pub use crate::lease;
-pub use crate::lease::{
-    BadLease, ClockCheck, CreditorLease, DebtorLease, JumpWatch, LeaseTerms, Renewed,
-};
 pub use creditor::{CreditorConfig, CreditorSession, Membership};
 pub use debtor::{DebtorConfig, DebtorSession};
 pub use effect::{
@@ -146,7 +140,6 @@ pub use effect::{
 };
 pub use either::Session;
 pub use link::{ACK_DELAY, ACK_EVERY};
-#[doc(hidden)]
 pub use priority::Queued;
 pub use proxy::ProxyLease;
 pub use registry::{Admission, CreditorSessions, check_stamp, check_version};

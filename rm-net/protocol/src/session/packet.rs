@@ -8,19 +8,18 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use rm_core::command::{Command, Outcome};
+use rm_core::deadlock::Probe;
+use rm_core::handover::report::Report;
+use rm_core::id::{Boot, Incarnation, NodeId, ResourceKey, Stamp, TypeId};
+use rm_core::inspect::{Answer, HoldQuery, Query};
+use rm_core::item::{Capital, Item, OrphanRenewal};
+use rm_core::view::View;
+
 use super::effect::Refusal;
 use super::ticket::Ticket;
-use crate::command::{Command, Outcome};
-use crate::credit::Opaque;
-use crate::deadlock::Probe;
-use crate::handover::report::Report;
-use crate::id::{Boot, Incarnation, NodeId, Note, ResourceKey, Stamp, TypeId};
-use crate::inspect::{Answer, Query};
-use crate::message::Message;
-use crate::time::Time;
-use crate::view::View;
 
-pub use crate::primitives::Release;
+pub use rm_core::handover::Release;
 
 /// The wire protocol version that this code implements. A [`Hello`] with any other version is
 /// refused.
@@ -115,7 +114,7 @@ pub enum Body {
         /// The request ID, which the answer echoes.
         id: u64,
         /// The hold.
-        query: super::hold_query::HoldQuery,
+        query: HoldQuery,
     },
     /// From an operator: asks for the node's resource types.
     ListTypes {
@@ -127,7 +126,7 @@ pub enum Body {
         /// The ID of the query.
         id: u64,
         /// The types, in the order of their IDs.
-        types: Vec<crate::modes::TypeDescription>,
+        types: Vec<rm_core::modes::TypeDescription>,
     },
     /// From an operator: like [`Query::Members`], but a caller that may only inspect or revoke some
     /// resources gets the part that locates their holders.
@@ -178,7 +177,7 @@ pub enum Body {
         heard: u64,
     },
     /// From a debtor without credit or requests: like `Renew`, but asks for the longer [idle
-    /// lease](super::LeaseTerms::idle_length).
+    /// lease](rm_core::lease::LeaseTerms::idle_length).
     RenewIdle {
         /// The debtor's clock reading just before sending.
         sent: u64,
@@ -222,16 +221,6 @@ pub enum Body {
     View(Arc<View>),
     /// From the creditor: accepts the session.
     Welcome(Welcome),
-}
-
-/// The terms of a [`Body::RenewOrphans`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire format encodes it")]
-pub struct OrphanRenewal {
-    /// The epoch of the debtor's view.
-    pub epoch: u32,
-    /// The end of the view's lease if it starts with this request, on the debtor's clock.
-    pub deadline: Time,
 }
 
 /// A debtor's request to open or resume a session.
@@ -327,46 +316,6 @@ impl Predecessor {
     }
 }
 
-/// The total credit per resource of one resource type, as one node defines it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
-pub struct Capital {
-    /// The ID of the resource type.
-    pub type_id: TypeId,
-    /// The total credit of a sample resource of this type, whose name is `any`.
-    pub amount: Opaque,
-}
-
-/// The capital of one resource, as a debtor states it in a request or claim.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
-pub enum StatedCapital {
-    /// The encoded amount, of at most [`CAPITAL_BYTES_MAX`] bytes.
-    Amount(Opaque),
-    /// The digest of a longer encoding.
-    Digest(u128),
-}
-
-impl StatedCapital {
-    /// Returns the statement of an encoded capital.
-    #[must_use]
-    pub fn of(capital: Opaque) -> Self {
-        match capital.0.len() {
-            0..=CAPITAL_BYTES_MAX => Self::Amount(capital),
-            _ => Self::Digest(capital.digest()),
-        }
-    }
-}
-
-/// Maximum encoded size, in bytes, of a resource's total credit when a node reports it.
-pub const CAPITAL_BYTES_MAX: usize = 64;
-
-/// Maximum number of resource types whose total credit a node reports.
-pub const CAPITALS_MAX: usize = 256;
-
 /// A creditor's acceptance of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
@@ -388,7 +337,7 @@ pub struct Welcome {
     pub next_expected: u64,
     /// The session's lease duration `L`, in real time.
     pub lease: Duration,
-    /// Whether the creditor checks each [`StatedCapital`]. This is `true` in every supported
+    /// Whether the creditor checks each [`StatedCapital`](rm_core::item::StatedCapital). This is `true` in every supported
     /// release, but can be `false` in a saved session.
     pub checks_capitals: bool,
 }
@@ -421,25 +370,4 @@ pub enum RefuseCode {
     Denied,
     /// The node is stopping.
     Stopping,
-}
-
-/// A sequenced credit message for one resource.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
-pub struct Item {
-    /// The type of the resource.
-    pub type_id: TypeId,
-    /// The name of the resource.
-    pub key: ResourceKey,
-    /// The message.
-    pub message: Message<Opaque>,
-    /// The request that last released the transferred credit, if that request is part of a
-    /// distributed trace. Used only for diagnostics.
-    pub let_go: Option<Arc<Note>>,
-    /// The resource's total credit as the debtor defines it. It is sent with requests and claims if
-    /// the type is a custom one, or if it differs from the type's default.
-    pub capital: Option<Box<StatedCapital>>,
 }

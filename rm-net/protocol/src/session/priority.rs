@@ -13,8 +13,9 @@
 
 use std::collections::VecDeque;
 
+use rm_core::message::Message;
+
 use super::packet::Body;
-use crate::message::Message;
 
 /// Maximum number of packets in each of the two queues of [`OutOfBand`].
 const OUT_OF_BAND_MAX: usize = 64;
@@ -27,7 +28,6 @@ pub(super) struct OutOfBand {
 }
 
 /// The result of queuing an out-of-band packet.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "a driver must handle every result")]
 pub enum Queued {
@@ -64,7 +64,6 @@ impl OutOfBand {
     }
 }
 
-#[doc(hidden)]
 impl Body {
     /// Returns `true` for an ordinary lease renewal, and for the answer to a renewal.
     #[must_use]

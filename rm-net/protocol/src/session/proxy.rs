@@ -19,9 +19,8 @@
 
 use core::time::Duration;
 
-use super::LeaseTerms;
-use crate::lease::GUARD;
-use crate::time::Time;
+use rm_core::lease::{GUARD, LeaseTerms};
+use rm_core::time::Time;
 
 /// The part of its lease that a caller has left when its renewal is answered.
 const RESERVE_PERCENT: u32 = 76;
@@ -54,7 +53,6 @@ impl ProxyLease {
 
     /// Like [`new`](Self::new), at a proxy whose own lease is `longest`. A longer lease would only
     /// prolong the blocking after a crash, so it is shortened.
-    #[doc(hidden)]
     #[must_use]
     pub fn within(terms: LeaseTerms, longest: LeaseTerms, received: Time) -> Self {
         let terms = terms.at_most(longest.length());
@@ -65,7 +63,6 @@ impl ProxyLease {
     }
 
     /// Continues a lease that the previous proxy would have kept until `kept_until`.
-    #[doc(hidden)]
     #[must_use]
     pub const fn restored(self, kept_until: Time) -> Self {
         Self {
@@ -90,7 +87,6 @@ impl ProxyLease {
     }
 
     /// Shortens the lease of a request that has just got its guard, which is valid for `valid_for`.
-    #[doc(hidden)]
     pub fn on_acquired(&mut self, now: Time, valid_for: Duration) {
         self.kept_until = self.kept_until.min(now.after(valid_for));
     }

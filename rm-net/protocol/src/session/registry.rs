@@ -23,10 +23,10 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use crate::access::Identity;
-use crate::id::{BadName, Incarnation, NodeId, PeerId, Stamp};
-use crate::time::Time;
-use crate::timestamp::HybridClock;
+use rm_core::access::Identity;
+use rm_core::id::{BadName, Incarnation, NodeId, PeerId, Stamp};
+use rm_core::time::Time;
+use rm_core::timestamp::HybridClock;
 
 use super::effect::Refusal;
 use super::packet::{Hello, RefuseCode, WIRE_VERSION};
@@ -225,7 +225,7 @@ impl CreditorSessions {
 
 /// Checks whether a new peer's highest timestamp may be adopted. `now` must come from the timestamp
 /// clock, not the lease clock. `ahead_max` is how far ahead the timestamp may be, for example
-/// [`STAMP_AHEAD_MAX`](crate::timestamp::STAMP_AHEAD_MAX).
+/// [`STAMP_AHEAD_MAX`](rm_core::timestamp::STAMP_AHEAD_MAX).
 ///
 /// # Errors
 ///
@@ -308,10 +308,11 @@ fn gone(why: &str) -> Admission {
 
 #[cfg(test)]
 mod tests {
+    use rm_core::id::Boot;
+    use rm_core::timestamp::STAMP_AHEAD_MAX;
+
     use super::*;
-    use crate::id::Boot;
     use crate::session::Ticket;
-    use crate::timestamp::STAMP_AHEAD_MAX;
 
     const OURS: u64 = 7;
 

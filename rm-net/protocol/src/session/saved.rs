@@ -4,8 +4,10 @@
 //! The original session must not send or receive anything after it is saved, and the saved state
 //! must be restored at most once.
 
-use super::packet::{Hello, Item, Welcome};
-use crate::time::Time;
+use rm_core::item::Item;
+use rm_core::time::Time;
+
+use super::packet::{Hello, Welcome};
 
 /// One side of a resumable session.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -25,20 +25,17 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use rm_core::id::{Order, ResourceKey, TypeId};
+use rm_core::item::{IN_FLIGHT_ITEMS, Item};
+use rm_core::message::Message;
 use thiserror::Error;
 
-use crate::credit::Opaque;
-use crate::id::{Note, Order, ResourceKey, TypeId};
-use crate::message::{Blocker, Message, Step};
-use crate::value::Value;
-
 use super::buffers::ITEMS;
-use super::packet::Item;
 
 /// Maximum amount of unacknowledged data in flight. The peer processes an item in a few
 /// microseconds and normally acknowledges items long before this limit is reached.
 pub const IN_FLIGHT: Window = Window {
-    items: 4_096,
+    items: IN_FLIGHT_ITEMS,
     bytes: 1 << 20,
 };
 
@@ -535,70 +532,6 @@ impl Incoming {
         self.received = self.received.saturating_add(count - known);
         Ok(known as usize)
     }
-}
-
-impl Item {
-    /// Returns the item's approximate size in bytes, in memory and on the wire. Windows are
-    /// measured in this unit.
-    #[must_use]
-    pub fn weight(&self) -> usize {
-        // Count the `capital` field only if it is set, because a window holds many wants and few of
-        // them use it.
-        let capital = self.capital.as_ref();
-        size_of::<Self>() - size_of_val(&self.capital)
-            + capital.map_or(0, |_| size_of_val(&self.capital) + size_of::<Opaque>())
-            + self.key.as_bytes().len()
-            + message_weight(&self.message)
-            + note_weight(self.let_go.as_deref())
-    }
-}
-
-/// Returns the size of a message's variable-length parts.
-fn message_weight(message: &Message<Opaque>) -> usize {
-    let steps = |steps: &[Step<Opaque>]| steps.iter().map(step_weight).sum::<usize>();
-    let blockers = |list: &[Blocker]| list.iter().map(blocker_weight).sum::<usize>();
-
-    match message {
-        Message::AskLimit { .. }
-        | Message::Limit { .. }
-        | Message::Unclaimed { .. }
-        | Message::Unwant { .. } => 0,
-        Message::Busy { blockers: list, .. } | Message::Deny { blockers: list, .. } => {
-            blockers(list)
-        }
-        Message::Claim(claim) => claim.amount.0.len() + value_weight(claim.value.as_deref()),
-        Message::Claimed(claimed) => value_weight(claimed.value.as_deref()),
-        Message::Fragment(fragment) => fragment.bytes.len(),
-        Message::Revoke { reason, .. } => reason.len(),
-        Message::Grant(grant) => {
-            grant.delta.0.len() + steps(&grant.steps) + value_weight(grant.value.as_deref())
-        }
-        Message::Recall { steps: list, .. } => steps(list),
-        Message::Return { delta, value, .. } => delta.0.len() + value_weight(value.as_deref()),
-        Message::Want(want) => want.level.0.len() + note_weight(want.note.as_deref()),
-    }
-}
-
-fn step_weight(step: &Step<Opaque>) -> usize {
-    size_of::<Step<Opaque>>() + step.keep.0.len() + note_weight(step.note.as_deref())
-}
-
-fn blocker_weight(blocker: &Blocker) -> usize {
-    size_of::<Blocker>()
-        + note_weight(blocker.note.as_deref())
-        + value_weight(blocker.value.as_deref())
-}
-
-fn value_weight(value: Option<&Value>) -> usize {
-    value.map_or(0, |value| size_of::<Value>() + value.bytes.len())
-}
-
-fn note_weight(note: Option<&Note>) -> usize {
-    note.map_or(0, |note| {
-        let trace = note.trace().map_or(0, |trace| size_of_val(&trace));
-        let texts = note.label.len() + note.mode.len() + note.node.len();
-        size_of::<Note>() + texts + trace + note.conversion().map_or(0, <[u8]>::len)
-    })
 }
 
 mod saved;

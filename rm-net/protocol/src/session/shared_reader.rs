@@ -6,7 +6,7 @@
 
 use core::task::{Context, Poll, Waker};
 
-use crate::sync::Mutex;
+use rm_core::sync::Mutex;
 
 /// A connection's read state, which its owner lends to a second reader.
 #[derive(Debug)]

@@ -1,12 +1,10 @@
 //! Message fixtures for the session tests.
 
-use crate::credit::Classes;
-use crate::credit::Opaque;
-use crate::id::{Class, Incarnation, LoanId, Order, ResourceKey, Stamp, TypeId, Version};
-use crate::message::{Grant, Message, Want};
-use crate::time::Time;
-
-use super::packet::Item;
+use rm_core::credit::{Classes, Opaque};
+use rm_core::id::{Class, Incarnation, LoanId, Order, ResourceKey, Stamp, TypeId, Version};
+use rm_core::item::Item;
+use rm_core::message::{Grant, Message, Want};
+use rm_core::time::Time;
 
 /// Returns a debtor's `n`th request for credit.
 pub(super) fn want(n: u64) -> Item {

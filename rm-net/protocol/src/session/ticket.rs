@@ -15,11 +15,11 @@
 
 use core::fmt;
 
+use rm_core::id::Boot;
 use sha2::{Digest as _, Sha256};
 
 use super::effect::Refusal;
 use super::packet::{Hello, RefuseCode};
-use crate::id::Boot;
 
 /// The length of a ticket in bytes.
 pub const TICKET_BYTES: usize = 16;

@@ -9,9 +9,10 @@
 
 use std::time::Duration;
 
-use rm_core::session::{DebtorSession, LeaseTerms, ProxyLease, SessionEffects, Window};
+use rm_core::lease::LeaseTerms;
 use rm_core::testing::random::Random;
 use rm_core::time::Time;
+use rm_protocol::session::{DebtorSession, ProxyLease, SessionEffects, Window};
 
 use super::model::{InPause, MS, Process};
 use super::{FAULTS_UNTIL, L, Verdict, World};

@@ -43,20 +43,20 @@ mod talk;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rm_core::access::Identity;
-use rm_core::id::{Boot, PeerId};
-use rm_core::session::packet::{Body, Hello};
-use rm_core::session::{
-    Admission, CreditorConfig, CreditorSession, CreditorSessions, DebtorConfig, DebtorSession,
-    LeaseTerms, Membership, SessionEffect, SessionEffects, TerminationReason, Ticket, Window,
-};
-use rm_core::testing::random::Random;
-use rm_core::time::Time;
-
 use caller::{Caller, ProxyRules};
 use faults::Faults;
 use model::{Connection, MS, Process, SEEDS, seeds};
 use options::Options;
+use rm_core::access::Identity;
+use rm_core::id::{Boot, PeerId};
+use rm_core::lease::LeaseTerms;
+use rm_core::testing::random::Random;
+use rm_core::time::Time;
+use rm_protocol::session::packet::{Body, Hello};
+use rm_protocol::session::{
+    Admission, CreditorConfig, CreditorSession, CreditorSessions, DebtorConfig, DebtorSession,
+    Membership, SessionEffect, SessionEffects, TerminationReason, Ticket, Window,
+};
 use rules::Rules;
 
 const L: u64 = 15_000 * MS;

@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use rm_core::session::packet::Body;
 use rm_core::testing::random::Random;
 use rm_core::time::Time;
+use rm_protocol::session::packet::Body;
 
 /// A millisecond.
 pub(crate) const MS: u64 = 1_000_000;

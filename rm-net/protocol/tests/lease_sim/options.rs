@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rm_core::session::packet::HelloOptions;
-use rm_core::session::{CreditorSession, DebtorSession, Window};
+use rm_protocol::session::packet::HelloOptions;
+use rm_protocol::session::{CreditorSession, DebtorSession, Window};
 
 use super::{Connection, Faults, MS, Verdict, World, creditor_config};
 

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use rm_core::session::LeaseTerms;
-use rm_core::session::lease::GUARD;
+use rm_core::lease::{GUARD, LeaseTerms};
 use rm_core::time::Time;
 
 use super::World;

@@ -3,8 +3,8 @@
 
 use rm_core::credit::Opaque;
 use rm_core::id::{Class, Incarnation, LoanId, Order, ResourceKey, Stamp, TypeId};
+use rm_core::item::Item;
 use rm_core::message::Message;
-use rm_core::session::packet::Item;
 
 /// Builds the debtor-to-creditor item with the given sequence number.
 pub(crate) fn upward(number: u64) -> Item {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use rm_core::session::lease::LeaseTerms;
+use rm_core::lease::LeaseTerms;
 use rm_net::testing::Etcd;
 use rm_test_support::proxy::{Cable, Proxy};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

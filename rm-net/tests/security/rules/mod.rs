@@ -10,10 +10,10 @@ use rm_core::credit::Classes;
 use rm_core::error::LostReason;
 use rm_core::id::{LoanId, ResourceKey};
 use rm_core::inspect::{Answer, Query};
+use rm_core::lease::LEASE_MIN;
 use rm_core::message::{Claim, Message, Unclaimed};
-use rm_core::session::lease::LEASE_MIN;
-use rm_core::session::packet::{Body, RefuseCode};
 use rm_net::{ConnectError, InspectError, Node, Operator};
+use rm_protocol::session::packet::{Body, RefuseCode};
 use rm_rwlock::AcquireError;
 use rm_test_support::net::{
     Cluster, LONG_LEASE, TIMEOUT, all, connect, credit, hello, item, long_cache, short_lease,

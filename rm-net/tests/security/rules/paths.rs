@@ -1,8 +1,8 @@
 //! Tests of access rules on path locks, which cover whole subtrees.
 
 use rm_core::credit::Opaque;
+use rm_core::item::Item;
 use rm_core::resource::ResourceType;
-use rm_core::session::packet::Item;
 use rm_net::Client;
 use rm_types::PathType;
 use rm_types::path::PathMode;

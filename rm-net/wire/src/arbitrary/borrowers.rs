@@ -3,9 +3,8 @@
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use rm_core::cluster::{
-    BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers, NameSummary, SummaryPattern,
-};
+use rm_core::handover::lists::{BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers};
+use rm_core::handover::summary::{NameSummary, SummaryPattern};
 use rm_core::id::NodeId;
 use rm_core::view::RootId;
 

@@ -4,11 +4,10 @@ use core::num::NonZeroU64;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use rm_core::cluster::{MemberNote, ReportedRenewals};
-use rm_core::coordination::PromiseMessage;
+use rm_core::handover::report::{MemberNote, PromiseMessage, ReportedRenewals};
 use rm_core::id::Stamp;
+use rm_core::item::OrphanRenewal;
 use rm_core::semaphore_limits::{Announcement, AnnouncementAck, CloseRequest, LimitId, Verdict};
-use rm_core::session::packet::OrphanRenewal;
 use rm_core::time::Time;
 
 use super::{incarnation, key};

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use rm_core::fake::FakeNetwork;
 use rm_core::id::{Boot, Incarnation, NodeId, PeerId};
+use rm_core::item::Item;
 use rm_core::owner::Settings;
 use rm_core::runtime::{AcquireError, Domain, DomainSettings, Host, LeaseDeadline, Role};
-use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::RwLockType;
 use rm_types::byte_range::ByteRangeType;

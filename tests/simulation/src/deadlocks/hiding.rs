@@ -1,8 +1,9 @@
 //! Hidden names in the deadlock model, and the nodes of 0.1.6 that do not expect them.
 
+use rm_core::deadlock::{Link, Probe};
+
 use super::world::{born, key};
 use super::{Names, Task, Version};
-use crate::deadlock::{Link, Probe};
 
 fn is_named(link: &Link) -> bool {
     link.key == key(true) || link.key == key(false)

@@ -26,10 +26,10 @@ mod world;
 use std::collections::HashSet;
 use std::hash::Hash;
 
+use rm_core::resource::ResourceType;
 use xxhash_rust::xxh3::Xxh3;
 
 use self::world::World;
-use crate::resource::ResourceType;
 
 /// A scenario in which a few tasks lock two resources.
 #[derive(Clone, Debug)]

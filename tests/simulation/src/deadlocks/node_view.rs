@@ -2,13 +2,14 @@
 
 use std::cell::RefCell;
 
+use rm_core::deadlock::Probe;
+use rm_core::deadlock::follow::{NodeView, Older, ProbeBlockers, TransactionSnapshot};
+use rm_core::deadlock::schedule::{ProbeCounter, ProbeSchedule};
+use rm_core::id::{Incarnation, Order, PeerId};
+use rm_core::resource::ResourceType;
+
 use super::part::debtor;
 use super::world::{ROOT, World, born, incarnation, key};
-use crate::deadlock::Probe;
-use crate::deadlock::follow::{NodeView, Older, ProbeBlockers, TransactionSnapshot};
-use crate::deadlock::schedule::{ProbeCounter, ProbeSchedule};
-use crate::id::{Incarnation, Order, PeerId};
-use crate::resource::ResourceType;
 
 /// The part of the deadlock model that one node can see. Node `n` runs task `n`.
 pub(super) struct Site<'a, A: ResourceType, B: ResourceType> {

@@ -3,17 +3,18 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use rm_core::credit::Opaque;
+use rm_core::deadlock::Probe;
+use rm_core::deadlock::follow::Wait;
+use rm_core::id::{LoanId, Order, PeerId, Token};
+use rm_core::message::Message;
+use rm_core::owner::effect::{Effect, Effects};
+use rm_core::owner::{Blocked, Owner, OwnerBlockers, QueryOrigin, Request, Settings};
+use rm_core::policy::Policy;
+use rm_core::resource::ResourceType;
+use rm_core::testing::any_key;
+
 use super::world::{NOW, ROOT, incarnation};
-use crate::credit::Opaque;
-use crate::deadlock::Probe;
-use crate::deadlock::follow::Wait;
-use crate::effect::{Effect, Effects};
-use crate::id::{LoanId, Order, PeerId, Token};
-use crate::message::Message;
-use crate::owner::{Blocked, Owner, OwnerBlockers, QueryOrigin, Request, Settings};
-use crate::policy::Policy;
-use crate::resource::ResourceType;
-use crate::testing::any_key;
 
 type Mail<T> = VecDeque<Message<<T as ResourceType>::Credit, <T as ResourceType>::Level>>;
 
@@ -172,7 +173,7 @@ impl<T: ResourceType> Part<T> {
     pub(super) fn wait(
         &self,
         (node, token): (usize, Token),
-        key: &crate::id::ResourceKey,
+        key: &rm_core::id::ResourceKey,
     ) -> Option<Wait> {
         let waiting = self.owners[node].asked_by(token)?;
         Some(Wait {

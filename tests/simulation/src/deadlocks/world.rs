@@ -1,15 +1,16 @@
 //! The state of the deadlock model and its transitions.
 
+use rm_core::deadlock::follow::{begin, follow};
+use rm_core::deadlock::schedule::{ProbeCounter, ProbeSchedule};
+use rm_core::deadlock::{Link, Probe};
+use rm_core::id::{Boot, Class, Incarnation, NodeId, Order, PeerId, ResourceKey, Stamp, Token};
+use rm_core::resource::ResourceType;
+use rm_core::time::Time;
+
 use super::hiding::{self, ReturnedPaths};
 use super::node_view::Site;
 use super::part::{Part, RequestDecision};
 use super::{Lock, Scenario, Version};
-use crate::deadlock::follow::{begin, follow};
-use crate::deadlock::schedule::{ProbeCounter, ProbeSchedule};
-use crate::deadlock::{Link, Probe};
-use crate::id::{Boot, Class, Incarnation, NodeId, Order, PeerId, ResourceKey, Stamp, Token};
-use crate::resource::ResourceType;
-use crate::time::Time;
 
 pub(super) const NOW: Time = Time::from_nanos(1_000);
 

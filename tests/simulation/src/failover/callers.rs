@@ -13,6 +13,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Wake;
 
+use rm_core::credit::{Classes, Level as _};
+use rm_core::id::{LoanId, ResourceKey};
+use rm_core::owner::Owner;
+use rm_core::resource::ResourceType;
+use rm_core::runtime::{Acquire, AcquireError, Ask, Domain, FastPath, Handle, Held, WaitMode};
+use rm_core::testing::random::Random;
+use rm_core::time::Time;
+use rm_core::value::READ_ONLY_LABEL;
+
 use self::conversion::Conversion;
 use super::Extra;
 use super::checks::Oracle;
@@ -20,15 +29,6 @@ use super::driver::{Fault, Outbox};
 use super::listener::{Listener, SharedHold};
 use super::plan::{Plan, TimeRange};
 use super::report::Counts;
-use crate::credit::Classes;
-use crate::credit::Level as _;
-use crate::id::{LoanId, ResourceKey};
-use crate::owner::Owner;
-use crate::resource::ResourceType;
-use crate::runtime::{Acquire, AcquireError, Ask, Domain, FastPath, Handle, Held, WaitMode};
-use crate::testing::random::Random;
-use crate::time::Time;
-use crate::value::READ_ONLY_LABEL;
 
 mod conversion;
 

@@ -1,15 +1,15 @@
 //! The oracle of the failover simulation. It checks the invariants on holds, fencing tokens and
 //! values that must survive any process or root failure.
 
+use rm_core::credit::{Classes, Credit as _};
+use rm_core::resource::ResourceType;
+use rm_core::time::Time;
+use rm_core::value::Value;
+
 use super::callers::HoldRecord;
 use super::driver::Fault;
 use super::report::Counts;
 use super::revocations::Revocations;
-use crate::credit::Classes;
-use crate::credit::Credit as _;
-use crate::resource::ResourceType;
-use crate::time::Time;
-use crate::value::Value;
 
 /// A checker that compares each new hold against a summary of all earlier holds.
 pub(super) struct Oracle<T: ResourceType> {

@@ -1,11 +1,12 @@
 //! The check that no root refuses the claim of a valid loan without a reason.
 
+use rm_core::id::{LoanId, ResourceKey};
+use rm_core::resource::ResourceType;
+use rm_core::view::RootId;
+
 use super::driver::{ClaimEvent, Fault};
 use super::plan::LEASE;
 use super::world::World;
-use crate::id::{LoanId, ResourceKey};
-use crate::resource::ResourceType;
-use crate::view::RootId;
 
 impl<T: ResourceType> World<T> {
     /// Checks the claims and answers that the process `index` has handled in its latest step. Call

@@ -2,15 +2,16 @@
 
 use core::time::Duration;
 
+use rm_core::credit::Opaque;
+use rm_core::id::Stamp;
+use rm_core::message::{Message, Step};
+use rm_core::resource::ResourceType;
+use rm_core::time::Time;
+use rm_core::view::RootId;
+use rm_protocol::session::packet::Body;
+
 use super::driver::Fault;
 use super::world::World;
-use crate::credit::Opaque;
-use crate::id::Stamp;
-use crate::message::{Message, Step};
-use crate::resource::ResourceType;
-use crate::session::packet::Body;
-use crate::time::Time;
-use crate::view::RootId;
 
 /// Maximum time for all members to activate a view, if broken links are the only network fault.
 const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
+use rm_core::id::{Incarnation, PeerId};
+use rm_core::item::{Item, OrphanRenewal};
+use rm_core::runtime::Host;
+use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
-
-use crate::id::{Incarnation, PeerId};
-use crate::runtime::Host;
-use crate::session::packet::{Item, OrphanRenewal};
-use crate::time::Time;
 
 /// A monotonic clock that runs at its own rate and keeps running during suspend.
 #[derive(Clone, Copy, Debug)]

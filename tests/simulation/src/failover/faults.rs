@@ -2,16 +2,17 @@
 
 use core::time::Duration;
 
+use rm_core::command::Force;
+use rm_core::resource::ResourceType;
+use rm_core::testing::random::Random;
+use rm_core::time::Time;
+
 use super::driver::Fault;
 use super::incarnation::RegistrationSource;
 use super::plan::LEASE;
 use super::world::{CALM, World};
 use super::{Extra, Kind};
-use crate::command::Force;
-use crate::resource::ResourceType;
-use crate::testing::coordinator::Network as Way;
-use crate::testing::random::Random;
-use crate::time::Time;
+use crate::coordinator::Network as Way;
 
 mod late_claims;
 mod missed_release;

@@ -3,6 +3,8 @@
 
 use core::time::Duration;
 
+use rm_core::resource::ResourceType;
+
 use super::Extra;
 use super::callers::Caller;
 use super::driver::Fault;
@@ -11,7 +13,6 @@ use super::network::Arrival;
 use super::plan::LEASE;
 use super::process::Input;
 use super::world::World;
-use crate::resource::ResourceType;
 
 /// Maximum time after the last fault for all requests to be granted.
 pub(super) const HEALED: Duration = Duration::from_secs(60);

@@ -3,19 +3,21 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use rm_core::handover::report::Report;
+use rm_core::id::Boot;
+use rm_core::resource::ResourceType;
+use rm_core::runtime::{Handle, Host};
+use rm_core::time::Time;
+use rm_core::view::View;
+use rm_protocol::cluster::Route;
+use rm_protocol::coordination::{Answer, Beat, Coordination};
+use rm_protocol::session::packet::{Body, Packet};
+
 use super::callers::{Caller, Local, Stage};
 use super::driver::{Borrowing, Fault, Lending, Outbox};
 use super::network::{Arrival, ConnectionEvent, ConnectionId, Side};
 use super::plan::LEASE;
-use crate::cluster::{Report, Route};
-use crate::coordination::{Answer, Beat, Coordination};
-use crate::id::Boot;
-use crate::resource::ResourceType;
-use crate::runtime::{Handle, Host};
-use crate::session::packet::{Body, Packet};
-use crate::testing::coordinator::Delivery;
-use crate::time::Time;
-use crate::view::View;
+use crate::coordinator::Delivery;
 
 /// The interval at which a borrower that cannot reach all members queries other nodes for the view.
 const ASK_AGAIN: Duration = Duration::from_millis(700);

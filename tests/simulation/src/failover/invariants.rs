@@ -3,6 +3,14 @@
 
 use core::time::Duration;
 
+use rm_core::credit::Credit as _;
+use rm_core::error::LostReason;
+use rm_core::handover::history::PAST_MAX;
+use rm_core::id::LoanId;
+use rm_core::owner::Owner;
+use rm_core::resource::ResourceType;
+use rm_core::view::{Member, View};
+use rm_protocol::session::packet::Body;
 use smallvec::SmallVec;
 
 use super::callers::{Hold, HoldRecord};
@@ -12,14 +20,6 @@ use super::plan::LEASE;
 use super::process::Process;
 use super::world::World;
 use super::{Extra, Kind};
-use crate::cluster::PAST_MAX;
-use crate::credit::Credit as _;
-use crate::error::LostReason;
-use crate::id::LoanId;
-use crate::owner::Owner;
-use crate::resource::ResourceType;
-use crate::session::packet::Body;
-use crate::view::{Member, View};
 
 mod waits;
 
@@ -288,16 +288,16 @@ impl<T: ResourceType> World<T> {
 
 /// Returns a short description of a packet.
 pub(super) fn words(body: &Body) -> String {
-    let name = |order: &crate::id::Order| format!("{:x}/{}", order.party.node.0 >> 48, order.seq);
+    let name = |order: &rm_core::id::Order| format!("{:x}/{}", order.party.node.0 >> 48, order.seq);
     match body {
         Body::Data { ack, first, items } => {
-            let item = |item: &crate::session::packet::Item| {
-                let message = super::super::render::of_message(&item.message, &name);
+            let item = |item: &rm_core::item::Item| {
+                let message = rm_core::testing::render::of_message(&item.message, &name);
                 let loan = match &item.message {
-                    crate::message::Message::Claim(it) => Some(it.loan),
-                    crate::message::Message::Claimed(it) => Some(it.loan),
-                    crate::message::Message::Grant(it) => Some(it.loan),
-                    crate::message::Message::Return { loan, .. } => Some(*loan),
+                    rm_core::message::Message::Claim(it) => Some(it.loan),
+                    rm_core::message::Message::Claimed(it) => Some(it.loan),
+                    rm_core::message::Message::Grant(it) => Some(it.loan),
+                    rm_core::message::Message::Return { loan, .. } => Some(*loan),
                     _ => None,
                 };
                 format!(" {}: {message} {loan:?};", item.key)
@@ -306,7 +306,7 @@ pub(super) fn words(body: &Body) -> String {
             format!("Data from {first}, ack {ack}:{items}")
         }
         Body::Report(report) if report.note.is_none() => {
-            let ledger = |it: &crate::cluster::ReportedLedger| {
+            let ledger = |it: &rm_core::handover::report::ReportedLedger| {
                 format!(
                     " {} of {} with {:?} left: {:?};",
                     it.key, it.version, it.remaining, it.book

@@ -10,12 +10,13 @@ use core::task::{Context, Poll};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use rm_core::resource::ResourceType;
+use rm_core::runtime::{Handle, Held};
+use rm_core::time::Time;
+
 use super::callers::WakeFlag;
 use super::driver::Fault;
 use super::report::Counts;
-use crate::resource::ResourceType;
-use crate::runtime::{Handle, Held};
-use crate::time::Time;
 
 /// A hold that a caller shares with the futures that watch it.
 pub(super) type SharedHold<T> = Rc<Held<T, Handle<T>>>;

@@ -1,9 +1,9 @@
 //! A deterministic simulator of cluster failover. Members join and leave, roots crash, and debtors
 //! claim their loans from the new root.
 //!
-//! All decisions are made by production code: [`Domain`](crate::runtime::Domain),
-//! [`Lender`](crate::cluster::Lender), `Borrower`, the sessions and
-//! [`Coordination`](crate::coordination::Coordination). The simulator provides the clocks, the
+//! All decisions are made by production code: [`Domain`](rm_core::runtime::Domain),
+//! [`Lender`](rm_protocol::cluster::Lender), `Borrower`, the sessions and
+//! [`Coordination`](rm_protocol::coordination::Coordination). The simulator provides the clocks, the
 //! network, the coordinator's store, the disk of a standalone server, pauses, crashes and the
 //! callers' workload.
 
@@ -35,10 +35,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub use self::extras::Extra;
 use self::plan::Plan;
 pub use self::report::Counts;
+use rm_core::resource::ResourceType;
+use rm_core::testing::panic_text;
+use rm_core::testing::random::Random;
+
 use self::world::World;
-use super::panic_text;
-use super::random::Random;
-use crate::resource::ResourceType;
 
 /// The kind of scenario to simulate, which determines the faults that are injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

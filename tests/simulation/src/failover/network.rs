@@ -9,10 +9,10 @@ use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use crate::session::packet::{Body, Packet};
-use crate::testing::random::Random;
-use crate::time::Time;
-use crate::view::{RootId, View};
+use rm_core::testing::random::Random;
+use rm_core::time::Time;
+use rm_core::view::{RootId, View};
+use rm_protocol::session::packet::{Body, Packet};
 
 /// The ID of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,14 +7,15 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use rm_core::resource::ResourceType;
+use rm_core::view::{Ancestors, Member, MemberState, Origin, Silence, SurveyVerdict, View};
+
 use super::Extra;
 use super::driver::Fault;
 use super::incarnation::{Live, RegistrationSource};
 use super::network::Arrival;
 use super::plan::LEASE;
 use super::world::World;
-use crate::resource::ResourceType;
-use crate::view::{Ancestors, Member, MemberState, Origin, Silence, SurveyVerdict, View};
 
 impl<T: ResourceType> World<T> {
     /// Lets the other service answer process `from`, if it has the address of member `to`.

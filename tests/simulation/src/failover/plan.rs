@@ -2,15 +2,16 @@
 
 use core::time::Duration;
 
+use rm_core::id::Boot;
+use rm_core::policy::Policy;
+use rm_core::resource::ResourceType;
+use rm_core::runtime::{DomainSettings, Role};
+use rm_core::testing::random::Random;
+use rm_protocol::session::Window;
+
 use super::driver::Windows;
 use super::network::{Delays, Side};
 use super::{Extra, Kind};
-use crate::id::Boot;
-use crate::policy::Policy;
-use crate::resource::ResourceType;
-use crate::runtime::{DomainSettings, Role};
-use crate::session::Window;
-use crate::testing::random::Random;
 
 /// The lease duration in all simulation runs.
 pub(super) const LEASE: Duration = Duration::from_secs(15);
@@ -230,6 +231,7 @@ impl<T: ResourceType> Plan<T> {
                 settings.resources_max = self.resources;
                 settings.debtor_resources_max = half;
             }
+            _ => unreachable!("the simulation has only roots and debtors"),
         }
     }
 

@@ -5,6 +5,16 @@ use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use rm_core::id::{Boot, Incarnation, NodeId, ResourceKey};
+use rm_core::lease::{ClockCheck, LeaseTerms};
+use rm_core::owner::Settings;
+use rm_core::resource::ResourceType;
+use rm_core::runtime::{Domain, DomainSettings, Host, Role};
+use rm_core::time::Time;
+use rm_core::view::{Member, MemberState, RootId, View};
+use rm_protocol::cluster::{Lender, SavedLedgers};
+use rm_protocol::coordination::{Command, Coordination, Record, Transaction};
+
 use super::callers::{Caller, Stage};
 use super::driver::{Backlog, Borrowing, Fault, Lending, Outbox, RelayedClient};
 use super::extras::Release;
@@ -14,16 +24,7 @@ use super::network::{Arrival, Side};
 use super::plan::{LEASE, Plan};
 use super::two_limits::first_request_time;
 use super::{Extra, Kind};
-use crate::cluster::{Lender, SavedLedgers};
-use crate::coordination::{Command, Coordination, Record, Transaction};
-use crate::id::{Boot, Incarnation, NodeId, ResourceKey};
-use crate::owner::Settings;
-use crate::resource::ResourceType;
-use crate::runtime::{Domain, DomainSettings, Host, Role};
-use crate::session::{ClockCheck, LeaseTerms};
-use crate::testing::coordinator::Delivery;
-use crate::time::Time;
-use crate::view::{Member, MemberState, RootId, View};
+use crate::coordinator::Delivery;
 
 /// The first epoch, used when the cluster coordinator's store is empty.
 pub(super) const FIRST_EPOCH: u32 = 1_000;

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use rm_core::command::Force;
+use rm_core::id::LoanId;
+use rm_core::owner::Owner;
+use rm_core::resource::ResourceType;
+use rm_core::time::Time;
+
 use super::driver::Fault;
 use super::network::Side;
 use super::plan::LEASE;
 use super::world::World;
-use crate::command::Force;
-use crate::id::LoanId;
-use crate::owner::Owner;
-use crate::resource::ResourceType;
-use crate::time::Time;
 
 /// A loan that an operator has closed. A root that crashes forgets such loans.
 #[derive(Debug)]

@@ -3,8 +3,8 @@
 use core::fmt;
 use core::time::Duration;
 
-use crate::credit::Opaque;
-use crate::message::{Message, Unclaimed};
+use rm_core::credit::Opaque;
+use rm_core::message::{Message, Unclaimed};
 
 /// Event counters for one or more simulation runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -10,10 +10,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rm_core::credit::{Classes, Credit};
+use rm_core::id::LoanId;
+use rm_core::time::Time;
+
 use super::driver::{Confirmation, Fault};
-use crate::credit::{Classes, Credit};
-use crate::id::LoanId;
-use crate::time::Time;
 
 /// The forced releases of one resource.
 pub(super) struct Revocations<C> {

@@ -1,13 +1,15 @@
 //! Clients that start as `rmctl lock` does, and the checks of the rules for sessions.
 
+use rm_core::credit::Credit as _;
+use rm_core::id::NodeId;
+use rm_core::item::Item;
+use rm_core::resource::ResourceType;
+use rm_core::runtime::Prefetch;
+use rm_core::view::RootId;
+use rm_protocol::session::packet::Body;
+
 use super::driver::{Fault, Out};
 use super::world::World;
-use crate::credit::Credit as _;
-use crate::id::NodeId;
-use crate::resource::ResourceType;
-use crate::runtime::Prefetch;
-use crate::session::packet::{Body, Item};
-use crate::view::RootId;
 
 impl<T: ResourceType> World<T> {
     /// Makes a new client use only some locks, and prefetch them from a random endpoint.

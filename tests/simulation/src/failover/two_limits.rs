@@ -5,6 +5,12 @@
 
 use core::time::Duration;
 
+use rm_core::handover::report::MemberNote;
+use rm_core::id::ResourceKey;
+use rm_core::resource::ResourceType;
+use rm_core::semaphore_limits::{Verdict, split_limit};
+use rm_core::time::Time;
+use rm_protocol::session::packet::Body;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Extra;
@@ -13,12 +19,6 @@ use super::driver::{Fault, Out};
 use super::network::Side;
 use super::plan::{LEASE, Plan};
 use super::world::World;
-use crate::cluster::MemberNote;
-use crate::id::ResourceKey;
-use crate::resource::ResourceType;
-use crate::semaphore_limits::{Verdict, split_limit};
-use crate::session::packet::Body;
-use crate::time::Time;
 
 /// Maximum time from the last breach of the rule to the last grant of an overlap. A root that has failed
 /// must be replaced, and an unreachable debtor grants from its cache until its lease ends.

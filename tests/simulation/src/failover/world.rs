@@ -4,6 +4,14 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
+use rm_core::credit::Credit as _;
+use rm_core::id::{NodeId, ResourceKey};
+use rm_core::lease::DRIFT_PER_MILLE;
+use rm_core::resource::ResourceType;
+use rm_core::testing::random::Random;
+use rm_core::time::Time;
+use rm_core::view::{RootId, View};
+
 use super::callers::Stage;
 use super::checks::Oracle;
 use super::driver::{Fault, Out, Outbox};
@@ -17,14 +25,7 @@ use super::process::{Disk, FIRST_EPOCH, Input, Process, Requests};
 use super::releases::ClosedLoan;
 use super::two_limits::add_limits;
 use super::{Extra, Kind};
-use crate::credit::Credit as _;
-use crate::id::{NodeId, ResourceKey};
-use crate::lease::DRIFT_PER_MILLE;
-use crate::resource::ResourceType;
-use crate::testing::coordinator::{Coordinator, Network as Way};
-use crate::testing::random::Random;
-use crate::time::Time;
-use crate::view::{RootId, View};
+use crate::coordinator::{Coordinator, Network as Way};
 
 /// Maximum number of events in a simulation run. Exceeding it indicates a livelock.
 const EVENTS_MAX: u64 = 400_000;
@@ -265,12 +266,8 @@ impl<T: ResourceType> World<T> {
         }
     }
 
-    fn on_delivery(
-        &mut self,
-        client: usize,
-        delivery: crate::testing::coordinator::Delivery<Ticket>,
-    ) {
-        use crate::testing::coordinator::Delivery;
+    fn on_delivery(&mut self, client: usize, delivery: crate::coordinator::Delivery<Ticket>) {
+        use crate::coordinator::Delivery;
         if matches!(delivery, Delivery::Disconnected) {
             self.coordinator.connect(self.now, client);
         }

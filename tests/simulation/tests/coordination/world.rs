@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use rm_core::coordination::{
-    Answer, Beat, Command, Coordination, Record, RecordKey, Remembered, Transaction,
-};
-use rm_core::session::lease::{DRIFT_PER_MILLE, LeaseTerms};
-use rm_core::testing::coordinator::{Coordinator, Delivery, Network};
+use rm_core::lease::{DRIFT_PER_MILLE, LeaseTerms};
 use rm_core::testing::random::Random;
 use rm_core::time::Time;
 use rm_core::view::View;
+use rm_protocol::coordination::{
+    Answer, Beat, Command, Coordination, Record, RecordKey, Remembered, Transaction,
+};
+use rm_simulation::coordinator::{Coordinator, Delivery, Network};
 
 mod admission;
 mod availability;

@@ -23,7 +23,10 @@ pub enum Library {
 /// A folder that contains both libraries under their installed names.
 static INSTALLED: LazyLock<TempDir> = LazyLock::new(|| {
     let folder = tempfile::tempdir().expect("a directory");
-    for (file, package) in [("libdlm", "extras/libdlm"), ("libdlm_lt", "extras/libdlm/lt")] {
+    for (file, package) in [
+        ("libdlm", "extras/libdlm"),
+        ("libdlm_lt", "extras/libdlm/lt"),
+    ] {
         let library = built::library(package, &format!("{file}.so"));
         let installed = folder.path().join(format!("{file}.so.3"));
         // The folder outlives each test process, so avoid a copy.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rm_core::session::packet::Body;
 use rm_net::{Client, ClientBuilder, Node, NodeBuilder};
+use rm_protocol::session::packet::Body;
 use tempfile::TempDir;
 
 use super::{LONG_LEASE, Raw, assert_no_panics, connect, connect_with, count_panics, hello, until};

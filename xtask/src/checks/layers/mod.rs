@@ -10,8 +10,8 @@
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::Path;
+use std::{fs, mem};
 
 use self::source::{ItemPath, Source};
 use crate::workspace::Workspace;
@@ -21,13 +21,18 @@ const CORE: &str = "rm-core/src/lib.rs";
 const NODE: &str = "rm-net/node/src/lib.rs";
 
 /// The module trees to check. Each entry has the root file, its module path, and its rules.
-const ROOTS: [(&str, &[&str], Rules); 5] = [
+const ROOTS: [(&str, &[&str], Rules); 6] = [
     (CLI, &[], Rules::Layers),
     (CORE, &[], Rules::TopLevelLayers),
     ("rm-core/src/runtime/mod.rs", &["runtime"], Rules::Layers),
     (NODE, &[], Rules::Layers),
+    ("rm-net/protocol/src/lib.rs", &[], Rules::TopLevelLayers),
     ("rm-net/wire/src/lib.rs", &[], Rules::NoCycles),
 ];
+
+/// The modules of `rm-core` that only group files. The crate root re-exports their children, so the
+/// check treats those as children of the root.
+const GROUPS: [&str; 5] = ["admin", "base", "exchange", "resources", "support"];
 
 /// The import cycles that are still tolerated. Each entry has a root file, a parent module, and the
 /// child modules that form the cycle. An entry must be removed when its cycle is broken.
@@ -75,6 +80,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
         let mut modules = Modules::default();
         let path = workspace.root().join(file);
         modules.load(&path, root.clone())?;
+        if file == CORE {
+            modules.ungroup(&GROUPS);
+        }
 
         let known = KNOWN_CYCLES.iter().filter(|known| known.0 == file);
         let known: Vec<_> = known.map(|known| known.1).collect();
@@ -132,6 +140,33 @@ impl Modules {
         }
         self.0.insert(module, source);
         Ok(())
+    }
+
+    /// Replaces each of the root's children in `groups` with its own children.
+    fn ungroup(&mut self, groups: &[&str]) {
+        let mut children = Vec::new();
+        for group in groups {
+            let source = self.0.remove(&[(*group).to_owned()][..]);
+            children.extend(source.unwrap_or_default().children);
+        }
+
+        let strip = |path: &mut ItemPath| {
+            if path.len() > 1 && groups.contains(&path[0].as_str()) {
+                path.remove(0);
+            }
+        };
+        for (mut module, mut source) in mem::take(&mut self.0) {
+            strip(&mut module);
+            source.paths.iter_mut().for_each(strip);
+            for (_, original) in &mut source.bindings {
+                strip(original);
+            }
+            if module.is_empty() {
+                source.children.retain(|name| !groups.contains(&&**name));
+                source.children.append(&mut children);
+            }
+            self.0.insert(module, source);
+        }
     }
 
     /// Returns the module that `importer` depends on when it names `path`.
@@ -241,12 +276,14 @@ mod tests {
     fn violations_of(rules: Rules, files: &[(&str, &str)], known: &[&str]) -> Vec<String> {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir(folder.path().join("low")).unwrap();
+        fs::create_dir(folder.path().join("group")).unwrap();
         let defaults = [("lib", ROOT), ("high", ""), ("low", ""), ("other", "")];
         for (name, text) in defaults.iter().chain(files) {
             fs::write(folder.path().join(format!("{name}.rs")), text).unwrap();
         }
         let (mut modules, root) = (Modules::default(), folder.path().join("lib.rs"));
         modules.load(&root, Vec::new()).unwrap();
+        modules.ungroup(&["group"]);
         let order = modules.check_order(&[], &layers(&read(&root).unwrap()));
         [order, modules.check_cycles(known, rules)].concat()
     }
@@ -264,6 +301,18 @@ mod tests {
             let expected = ["`low::part` imports `high`, a higher layer"];
             assert_eq!(violations(&files, &[]), expected);
         }
+    }
+
+    #[test]
+    fn a_module_in_a_group_belongs_to_its_own_layer() {
+        let root = ROOT.replace("mod low;", "mod group; use self::group::low;");
+        let files = [
+            ("lib", &*root),
+            ("group", "pub mod low;"),
+            ("group/low", "use crate::high::High;"),
+        ];
+        let expected = ["`low` imports `high`, a higher layer"];
+        assert_eq!(violations(&files, &[]), expected);
     }
 
     #[test]

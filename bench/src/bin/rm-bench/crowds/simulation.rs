@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rm_core::credit::Level as _;
-use rm_core::effect::{Effect, Effects};
 use rm_core::id::{Class, Incarnation, LoanId, Note, Order, PeerId, Stamp, Token};
 use rm_core::message::Message;
+use rm_core::owner::effect::{Effect, Effects};
 use rm_core::owner::{Owner, Request, Settings};
 use rm_core::resource::ResourceType;
 use rm_core::time::Time;

@@ -5,15 +5,16 @@ use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::sync::Arc;
 
-use rm_core::cluster::{Frozen, Lender};
 use rm_core::credit::{Classes, Credit as _, Opaque};
 use rm_core::id::PeerId;
+use rm_core::item::Item;
 use rm_core::message::Message;
 use rm_core::runtime::{Domain, Host as _, block_on};
-use rm_core::session::packet::{Body, Item};
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
 use rm_dlm::manager::{Call, Flags, Join, Manager, Status};
+use rm_protocol::cluster::{Frozen, Lender};
+use rm_protocol::session::packet::Body;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 use rm_types::byte_range::Mode;
 

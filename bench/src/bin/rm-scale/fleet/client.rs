@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use rm_core::cluster::borrower::{Borrower, BorrowerSession, Renewal};
 use rm_core::id::{NodeId, PeerId, ResourceKey};
 use rm_core::runtime::{Acquire, Ask, Domain, Handle, Held, Role};
-use rm_core::session::packet::Body;
-use rm_core::session::{
-    DebtorConfig, DebtorSession, SessionEffect, SessionEffects, Ticket, Window,
-};
 use rm_core::time::Time;
 use rm_core::view::{RootId, View};
+use rm_protocol::cluster::borrower::{Borrower, BorrowerSession, Renewal};
+use rm_protocol::session::packet::Body;
+use rm_protocol::session::{
+    DebtorConfig, DebtorSession, SessionEffect, SessionEffects, Ticket, Window,
+};
 use rm_rwlock::RwLockType;
 
 use super::host::{Output, QueueHost, client_name, incarnation};

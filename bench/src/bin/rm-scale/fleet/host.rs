@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex};
 
 use rm_core::id::{Boot, Incarnation, NodeId, PeerId};
+use rm_core::item::Item;
 use rm_core::owner::Settings;
 use rm_core::runtime::{Domain, DomainSettings, Host, Role};
-use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::RwLockType;
 

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rm_core::cluster::{Adopted, Frozen, Lender, Route};
 use rm_core::id::{Boot, PeerId};
+use rm_core::lease::LeaseTerms;
 use rm_core::runtime::{Domain, Role};
-use rm_core::session::packet::Body;
-use rm_core::session::{
-    CreditorConfig, CreditorSession, LeaseTerms, Membership, SessionEffect, SessionEffects, Window,
-};
 use rm_core::time::Time;
 use rm_core::view::{Member, RootId, View};
+use rm_protocol::cluster::{Adopted, Frozen, Lender, Route};
+use rm_protocol::session::packet::Body;
+use rm_protocol::session::{
+    CreditorConfig, CreditorSession, Membership, SessionEffect, SessionEffects, Window,
+};
 
 use super::LEASE;
 use super::host::{Output, QueueHost};

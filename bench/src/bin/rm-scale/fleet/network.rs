@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rm_core::id::Stamp;
-use rm_core::session::packet::{Body, Packet};
 use rm_core::time::Time;
 use rm_core::view::RootId;
+use rm_protocol::session::packet::{Body, Packet};
 
 /// Half a round trip.
 pub(super) const HOP: Duration = Duration::from_millis(5);

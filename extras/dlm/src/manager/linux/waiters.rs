@@ -1,7 +1,7 @@
 //! The consequences of waiting requests for a held lock: blocking notices and conversion deadlocks.
 
-use rm_core::effect::Conflict;
 use rm_core::id::Order;
+use rm_core::owner::effect::Conflict;
 
 use super::position::is_conversion;
 use crate::label::LabelKind;

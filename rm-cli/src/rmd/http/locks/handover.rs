@@ -4,9 +4,9 @@
 //! is valid only in the same boot, so all times are readings of the same clock.
 
 use rm_core::modes::DeclaredType;
-use rm_core::session::ProxyLease;
 use rm_core::time::Time;
 use rm_node::Client;
+use rm_protocol::session::ProxyLease;
 use serde::{Deserialize, Serialize};
 
 use super::LockApi;

@@ -17,7 +17,7 @@
 //!
 //! The holds belong to a *proxy*: a client within the agent's process that borrows from the agent
 //! like any other. The agent's rules for its debtors therefore protect the callers when the agent
-//! stops, restarts or loses a server. [`ProxyLease`](rm_core::session::ProxyLease) has the rest of
+//! stops, restarts or loses a server. [`ProxyLease`](rm_protocol::session::ProxyLease) has the rest of
 //! the safety argument.
 
 use std::convert::Infallible;
@@ -30,8 +30,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rm_core::access::Identity;
+use rm_core::lease::LeaseTerms;
 use rm_core::modes::DeclaredType;
-use rm_core::session::LeaseTerms;
 use rm_core::time::Time;
 use rm_node::clock::BootClock;
 use rm_node::internal::HTTP_CALLERS;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use hyper::StatusCode;
 use rm_core::access::NeededRights;
 use rm_core::id::ResourceKey;
+use rm_core::lease::LeaseTerms;
 use rm_core::message::BlockerKind;
 use rm_core::modes::DeclaredType;
 use rm_core::runtime::AcquireError;
-use rm_core::session::LeaseTerms;
 use rm_node::Node;
 use rm_node::internal::NodeExt as _;
 

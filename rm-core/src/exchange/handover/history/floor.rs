@@ -11,12 +11,13 @@ use crate::time::Time;
 
 /// The time before which no loan expires that a member has yet to inherit.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Floor {
-    pub(crate) until: Time,
+pub struct Floor {
+    /// The time until which the renewed loans may be valid.
+    pub until: Time,
     /// When the member adopted its view. A loan that was valid then may have been renewed since.
-    pub(crate) adopted_at: Time,
+    pub adopted_at: Time,
     /// Whether loans were renewed before that view, without the knowledge of their former roots.
-    pub(crate) predates_view: bool,
+    pub predates_view: bool,
 }
 
 impl Floor {
@@ -41,7 +42,7 @@ impl Floor {
 
 impl History {
     /// Makes the unknown loans last at least until `floor`, unless they have expired.
-    pub(crate) fn postpone(&mut self, now: Time, floor: Time) {
+    pub fn postpone(&mut self, now: Time, floor: Time) {
         let activations = self.past.iter_mut().flat_map(|past| &mut past.activation);
         for activation in activations.map(Arc::make_mut) {
             activation.unclaimed.postpone(now, floor);

@@ -10,7 +10,7 @@ use crate::time::Time;
 impl History {
     /// Returns the pseudo debtor for the loans that no member had reported when the current view
     /// was activated.
-    pub(crate) fn lost_debtor(&self) -> Option<PeerId> {
+    pub fn lost_debtor(&self) -> Option<PeerId> {
         match self.past.last()?.activation.as_ref()?.lost {
             MissingLedger::Unknown(pseudo_debtor, _) => Some(pseudo_debtor),
             MissingLedger::Free | MissingLedger::Doubtful => None,
@@ -20,7 +20,7 @@ impl History {
     /// Records that the lender lists the possible holders of the loans of `pseudo_debtors`, and
     /// that `names` covers those loans. The pseudo debtors date from the activation of view
     /// `epoch`.
-    pub(crate) fn narrow(&mut self, epoch: u32, pseudo_debtors: &[PeerId], names: &NameSummary) {
+    pub fn narrow(&mut self, epoch: u32, pseudo_debtors: &[PeerId], names: &NameSummary) {
         let is_current = self.view().is_some_and(|view| view.epoch() == epoch);
         let past = self.past.iter_mut().find(|past| past.view.epoch() == epoch);
         let Some(activation) = past.and_then(|past| past.activation.as_mut()) else {
@@ -38,7 +38,7 @@ impl History {
 
     /// Returns `true` if a view before the current one has valid loans whose possible holders the
     /// lender must list.
-    pub(crate) fn needs_list(&self, now: Time) -> bool {
+    pub fn needs_list(&self, now: Time) -> bool {
         let earlier = self.past.iter().rev().skip(1);
         let mut activations = earlier.filter_map(|past| past.activation.as_ref());
         activations.any(|activation| activation.unclaimed_elsewhere.has_listed(now))
@@ -47,7 +47,7 @@ impl History {
     /// Returns `true` if the current view has valid loans of a failed root whose borrowers are
     /// unknown.
     #[cfg(feature = "testing")]
-    pub(crate) fn lacks_list(&self, now: Time) -> bool {
+    pub fn lacks_list(&self, now: Time) -> bool {
         let activation = self.past.last().and_then(|past| past.activation.as_ref());
         let lost = activation.zip(self.lost_debtor());
         lost.is_some_and(|(activation, peer)| activation.unclaimed.is_unlisted(now, peer))

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rm_core::id::BadName;
+use rm_core::lease::{LEASE_MAX, LEASE_MIN};
 use rm_core::runtime::{Domain, Role};
-use rm_core::session::Ticket;
-use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
-use rm_core::session::packet::{HelloOptions, Predecessor};
+use rm_protocol::session::Ticket;
+use rm_protocol::session::packet::{HelloOptions, Predecessor};
 
 use super::{ClientBuilder, ClientStartup};
 use crate::client::exit::return_credit_at_exit;

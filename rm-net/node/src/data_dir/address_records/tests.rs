@@ -2,9 +2,10 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use rm_core::cluster::{MissingValues, SavedLedgers};
+use rm_core::handover::history::MissingValues;
 use rm_core::id::{Boot, Incarnation, NodeId};
 use rm_process::FixedPath;
+use rm_protocol::cluster::SavedLedgers;
 use tempfile::TempDir;
 
 use super::*;

@@ -2,8 +2,8 @@
 
 use std::mem::discriminant;
 
-use rm_core::coordination::Refusal;
 use rm_process::escape_name;
+use rm_protocol::coordination::Refusal;
 
 use super::{Core, LOG_TARGET};
 use crate::error::etcd::CoordinatorError;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rm_core::coordination::{Answer, Beat, Command, Transaction};
 use rm_core::time::Time;
+use rm_protocol::coordination::{Answer, Beat, Command, Transaction};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Streaming;

@@ -1,9 +1,9 @@
 //! The driver's part in the messages between members. It carries messages through etcd, and it
 //! exchanges promises over the members' own connections.
 
-use rm_core::coordination::PromiseMessage;
-use rm_core::session::packet::Body;
+use rm_core::handover::report::PromiseMessage;
 use rm_core::view::RootId;
+use rm_protocol::session::packet::Body;
 use tokio::sync::broadcast;
 
 use super::{Core, DriverRequest, EtcdHandle};

@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::session::packet::{Body, HelloOptions, RefuseCode};
 use rm_core::view::Member;
+use rm_protocol::session::packet::{Body, HelloOptions, RefuseCode};
 
 use super::{ClusterMember, POLL_INTERVAL};
 use crate::context::warning_kind::UNREACHED;

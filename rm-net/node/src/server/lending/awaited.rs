@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use rm_core::cluster::{BorrowerEntry, Lender};
+use rm_core::handover::lists::BorrowerEntry;
 use rm_core::id::Incarnation;
 use rm_core::inspect::ResourceView;
 use rm_core::runtime::Host as _;
 use rm_core::time::Time;
+use rm_protocol::cluster::Lender;
 
 use crate::context::BEFORE_RESTART;
 use crate::context::warning_kind::AWAITED;

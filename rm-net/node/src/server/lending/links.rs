@@ -8,13 +8,14 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 #[cfg(feature = "etcd")]
-use rm_core::cluster::MemberNote;
-use rm_core::cluster::{Lender, Report, Route};
+use rm_core::handover::report::MemberNote;
+use rm_core::handover::report::Report;
 use rm_core::runtime::Host as _;
-use rm_core::session::packet::Body;
 use rm_core::time::Time;
 use rm_core::view::{Member, RootId};
 use rm_process::{Unpoisoned as _, escape_name};
+use rm_protocol::cluster::{Lender, Route};
+use rm_protocol::session::packet::Body;
 
 use crate::context::warning_kind::BROKEN_LINK;
 #[cfg(feature = "etcd")]

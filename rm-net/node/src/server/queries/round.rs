@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use rm_core::inspect::{Answer, Query, ResourceView};
 use rm_core::runtime::Host as _;
-use rm_core::session::packet::Body;
 use rm_core::time::Time;
+use rm_protocol::session::packet::Body;
 
 use crate::context::NodeContext;
 use crate::context::observations::Holders;

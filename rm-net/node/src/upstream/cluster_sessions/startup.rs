@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use rm_core::cluster::borrower::STARTUP_MAX;
 use rm_core::view::{RootId, View};
 use rm_process::Unpoisoned as _;
+use rm_protocol::cluster::borrower::STARTUP_MAX;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 

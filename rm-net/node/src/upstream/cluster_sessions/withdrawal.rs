@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use rm_core::session::DebtorSession;
+use rm_protocol::session::DebtorSession;
 
 use super::ClusterSessions;
 use crate::peer::Peer;

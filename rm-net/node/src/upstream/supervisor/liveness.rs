@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use rm_core::runtime::Host as _;
-use rm_core::session::DebtorSession;
 use rm_core::time::Time;
+use rm_protocol::session::DebtorSession;
 use tokio::time::sleep;
 
 use super::{LOG_TARGET, Supervisor};

@@ -2,8 +2,9 @@
 
 use core::time::Duration;
 
+use rm_core::time::Time;
+
 use crate::session::SessionEffect;
-use crate::time::Time;
 
 /// How long a server may be unreachable before it is abandoned, provided that other endpoints exist
 /// and no lock is held.

@@ -10,8 +10,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::runtime::Prefetch;
-use crate::view::{Member, RootId, View};
+use rm_core::runtime::Prefetch;
+use rm_core::view::{Member, RootId, View};
 
 /// The least number of members with which a client has sessions. If one of them dies, the other
 /// tells the client the next view, or records its final close.
@@ -65,11 +65,12 @@ impl Prefetches {
 mod tests {
     use core::time::Duration;
 
+    use rm_core::credit::Units;
+    use rm_core::id::{ResourceKey, TypeId};
+    use rm_core::resource::ResourceType;
+    use rm_core::view::MemberState;
+
     use super::*;
-    use crate::credit::Units;
-    use crate::id::{ResourceKey, TypeId};
-    use crate::resource::ResourceType;
-    use crate::view::MemberState;
 
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
     struct Slots;

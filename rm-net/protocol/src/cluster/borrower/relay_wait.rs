@@ -8,9 +8,10 @@
 //! stops or loses its only creditor, it *dismisses* all debtors: it asks them to disconnect, and
 //! never renews their leases again.
 
+use rm_core::id::PeerId;
+use rm_core::runtime::Domain;
+
 use super::Connectivity;
-use crate::id::PeerId;
-use crate::runtime::Domain;
 
 /// A driver's sessions with its debtors. A client has none.
 pub trait Debtors {
@@ -25,6 +26,22 @@ pub trait Debtors {
 
     /// Returns `true` if the session of `debtor` has been terminated.
     fn has_left(&self, debtor: &Self::Debtor) -> bool;
+}
+
+impl<D: Debtors> Debtors for Option<D> {
+    type Debtor = D::Debtor;
+
+    fn dismissed(&self) -> Vec<D::Debtor> {
+        self.as_ref().map_or_else(Vec::new, D::dismissed)
+    }
+
+    fn dismiss_all(&self) -> Vec<D::Debtor> {
+        self.as_ref().map_or_else(Vec::new, D::dismiss_all)
+    }
+
+    fn has_left(&self, debtor: &D::Debtor) -> bool {
+        self.as_ref().is_none_or(|debtors| debtors.has_left(debtor))
+    }
 }
 
 /// The kind of node at the other end of a session.

@@ -6,12 +6,13 @@
 use core::time::Duration;
 use std::sync::{Arc, OnceLock};
 
-use crate::error::LostReason;
-use crate::id::PeerId;
-use crate::runtime::{Domain, LeaseDeadline};
+use rm_core::error::LostReason;
+use rm_core::id::PeerId;
+use rm_core::runtime::{Domain, LeaseDeadline};
+use rm_core::time::Time;
+use rm_core::view::RootId;
+
 use crate::session::{DebtorSession, TerminationReason};
-use crate::time::Time;
-use crate::view::RootId;
 
 /// Delay before opening a new session after a lease has expired. The new session tells the server
 /// that the previous one was dropped, so the server lends its credit again. The delay gives a

@@ -3,19 +3,20 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use rm_core::credit::Opaque;
+use rm_core::handover::lists::{BorrowerEntries, BorrowerEntry, union};
+use rm_core::handover::pseudo_debtors::{PseudoDebtors, round_up_expiry};
+use rm_core::handover::report::ReportedHistory;
+use rm_core::id::{PeerId, TypeId};
+use rm_core::lease::LeaseTerms;
+use rm_core::ledger::{LedgerLoan, LoanHolder};
+use rm_core::runtime::Domain;
+use rm_core::time::Time;
+use rm_core::view::View;
+
 use super::copies::{Copies, Key, LedgerCopy};
 use super::waiting::WaitCause;
 use super::{LEDGERS_MAX, Lender};
-use crate::credit::Opaque;
-use crate::handover::lists::{BorrowerEntries, BorrowerEntry, union};
-use crate::handover::pseudo_debtors::{PseudoDebtors, round_up_expiry};
-use crate::handover::report::ReportedHistory;
-use crate::id::{PeerId, TypeId};
-use crate::lease::LeaseTerms;
-use crate::ledger::{LedgerLoan, LoanHolder};
-use crate::runtime::Domain;
-use crate::time::Time;
-use crate::view::View;
 
 /// The work that remains before a member can lend in a new view.
 #[derive(Debug)]

@@ -11,14 +11,15 @@
 //!   `ClaimsSaid` removes nothing, because the process sends those claims to another root.
 //! * The list is kept as long as a marked view or ledger can be reported.
 
+use rm_core::driver::RemovedLedger;
+use rm_core::handover::lists::{BorrowerEntries, BorrowerEntry, KeptBorrowers, merge};
+use rm_core::handover::summary::NameSummary;
+use rm_core::id::{PeerId, ResourceKey};
+use rm_core::ledger::LoanHolder;
+use rm_core::time::Time;
+
 use super::Lender;
 use super::copies::Copies;
-use crate::handover::lists::{BorrowerEntries, BorrowerEntry, KeptBorrowers, merge};
-use crate::handover::summary::NameSummary;
-use crate::id::{PeerId, ResourceKey};
-use crate::ledger::LoanHolder;
-use crate::runtime::RemovedLedger;
-use crate::time::Time;
 
 impl Lender {
     /// Lists the processes that are awaited now. Call this before the history adopts a view.

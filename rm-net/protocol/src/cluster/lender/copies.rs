@@ -8,15 +8,14 @@ use core::mem::take;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use rm_core::credit::Opaque;
+use rm_core::handover::report::ReportedLedger;
+use rm_core::id::{LoanId, ResourceKey, TypeId};
+use rm_core::lease::LeaseTerms;
+use rm_core::ledger::{Ledger, LedgerLoan};
+use rm_core::time::Time;
+use rm_core::view::RootId;
 use smallvec::SmallVec;
-
-use crate::credit::Opaque;
-use crate::handover::report::ReportedLedger;
-use crate::id::{LoanId, ResourceKey, TypeId};
-use crate::lease::LeaseTerms;
-use crate::ledger::{Ledger, LedgerLoan};
-use crate::time::Time;
-use crate::view::RootId;
 
 /// How many of the preceding copies a new copy is compared with, to share their common fields.
 const NEIGHBORS: usize = 8;

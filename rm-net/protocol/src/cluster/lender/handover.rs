@@ -3,18 +3,19 @@
 use core::mem::take;
 use std::collections::BTreeMap;
 
+use rm_core::handover::Release;
+use rm_core::handover::pseudo_debtors::PseudoDebtor;
+use rm_core::handover::report::Report;
+use rm_core::id::{Incarnation, PeerId, ResourceKey, TypeId};
+use rm_core::ledger::LoanHolder;
+use rm_core::runtime::Domain;
+use rm_core::time::Time;
+use rm_core::view::{RootId, View};
+
 use super::awaited::list_holders;
 use super::copies::{Copies, Key, LedgerCopy};
 use super::{Frozen, Lender};
 use crate::cluster::reporting::{PARTS_IN_FLIGHT, ReportPart, parts};
-use crate::handover::pseudo_debtors::PseudoDebtor;
-use crate::handover::report::Report;
-use crate::id::{Incarnation, PeerId, ResourceKey, TypeId};
-use crate::ledger::LoanHolder;
-use crate::primitives::Release;
-use crate::runtime::Domain;
-use crate::time::Time;
-use crate::view::{RootId, View};
 
 impl Lender {
     /// Finds the resources that belong to another root in `view`, removes their ledgers from the

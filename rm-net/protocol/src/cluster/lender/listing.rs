@@ -2,11 +2,12 @@
 
 use core::time::Duration;
 
+use rm_core::handover::list_log::Reader;
+use rm_core::runtime::Domain;
+use rm_core::time::Time;
+use rm_core::view::RootId;
+
 use super::Lender;
-use crate::handover::list_log::Reader;
-use crate::runtime::Domain;
-use crate::time::Time;
-use crate::view::RootId;
 
 /// Maximum number of sessions that are reviewed in one timer tick.
 const REVIEWS_MAX: usize = 8;
@@ -46,7 +47,7 @@ impl Lender {
 
     /// Asserts that an announced list covers every loan for which this member is responsible.
     #[cfg(feature = "testing")]
-    pub(crate) fn check(&self, now: Time) {
+    pub fn check(&self, now: Time) {
         let is_announced = self.own_list.lock().log().is_some();
         assert!(
             !(is_announced && self.stores_loans(now)),

@@ -1,11 +1,12 @@
 //! The lender's exchange of messages with the other members.
 
+use rm_core::handover::report::{MemberNote, Report};
+use rm_core::time::Time;
+use rm_core::view::RootId;
+
 use super::Lender;
 use crate::cluster::detours::Route;
-use crate::handover::report::{MemberNote, Report};
 use crate::session::packet::Body;
-use crate::time::Time;
-use crate::view::RootId;
 
 impl Lender {
     /// Handles a message that arrived from member `from` by `route`. Returns the response, which

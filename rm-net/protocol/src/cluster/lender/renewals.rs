@@ -24,13 +24,14 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use rm_core::handover::history::Floor;
+use rm_core::handover::report::ReportedRenewals;
+use rm_core::id::Incarnation;
+use rm_core::lease::LeaseTerms;
+use rm_core::ledger::LoanHolder;
+use rm_core::time::Time;
+
 use super::Lender;
-use crate::handover::history::Floor;
-use crate::handover::report::ReportedRenewals;
-use crate::id::Incarnation;
-use crate::lease::LeaseTerms;
-use crate::ledger::LoanHolder;
-use crate::time::Time;
 
 /// The number of leases for which one debtor's orphaned loans are renewed.
 const LEASES_MAX: u32 = 8;

@@ -6,14 +6,15 @@
 
 use std::collections::BTreeMap;
 
+use rm_core::credit::Opaque;
+use rm_core::id::{LoanId, PeerId, ResourceKey, TypeId};
+use rm_core::lease::LeaseTerms;
+use rm_core::ledger::{Ledger, LoanHolder};
+use rm_core::runtime::Lent;
+use rm_core::time::Time;
+
 use super::Lender;
 use super::copies::Key;
-use crate::credit::Opaque;
-use crate::id::{LoanId, PeerId, ResourceKey, TypeId};
-use crate::lease::LeaseTerms;
-use crate::ledger::{Ledger, LoanHolder};
-use crate::runtime::Lent;
-use crate::time::Time;
 
 /// For each revoked loan, the time by which its debtor's lease has ended.
 #[derive(Debug, Default)]

@@ -1,10 +1,11 @@
-//! The lender's part in giving each semaphore's name [one limit](crate::semaphore_limits).
+//! The lender's part in giving each semaphore's name [one limit](rm_core::semaphore_limits).
+
+use rm_core::handover::report::MemberNote;
+use rm_core::semaphore_limits::{Announcement, AnnouncementAck, Limits};
+use rm_core::time::Time;
+use rm_core::view::RootId;
 
 use super::Lender;
-use crate::handover::report::MemberNote;
-use crate::semaphore_limits::{Announcement, AnnouncementAck, Limits};
-use crate::time::Time;
-use crate::view::RootId;
 
 impl Lender {
     pub(super) fn with_limits<R>(&self, f: impl FnOnce(&mut Limits) -> R) -> Option<R> {

@@ -14,17 +14,17 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use rm_core::handover::history::{MissingValues, roots};
+use rm_core::handover::report::ReportedLedger;
+use rm_core::id::{PeerId, ResourceKey};
+use rm_core::lease::LeaseTerms;
+use rm_core::ledger::{LedgerLoan, LoanHolder};
+use rm_core::runtime::Domain;
+use rm_core::time::Time;
+use rm_core::view::{Member, MemberState, View};
+
 use super::copies::LedgerCopy;
 use super::{Frozen, Lender};
-use crate::handover::history::MissingValues;
-use crate::handover::history::roots;
-use crate::handover::report::ReportedLedger;
-use crate::id::{PeerId, ResourceKey};
-use crate::lease::LeaseTerms;
-use crate::ledger::{LedgerLoan, LoanHolder};
-use crate::runtime::Domain;
-use crate::time::Time;
-use crate::view::{Member, MemberState, View};
 
 /// Maximum number of saved loans per resource type. If a type has more, none of its lent resources
 /// is saved, because the restart must stay short enough for holders to claim their locks.
@@ -159,6 +159,7 @@ impl Lender {
         };
         let Some((alone, rootless)) = self.views_before(first).filter(|_| is_current) else {
             tracing::warn!(
+                target: "rm_core::cluster::lender::succession",
                 "discarding the saved counters and lock values: the cluster has run without this server since they were saved"
             );
             return;

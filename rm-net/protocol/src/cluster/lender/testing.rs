@@ -2,21 +2,22 @@
 
 use core::time::Duration;
 
+use rm_core::handover::history::{MissingLedger, RootStatus};
+use rm_core::id::{ResourceKey, TypeId};
+use rm_core::ledger::LoanHolder;
+use rm_core::time::Time;
+
 use super::Lender;
-use crate::handover::history::{MissingLedger, RootStatus};
-use crate::id::{ResourceKey, TypeId};
-use crate::ledger::LoanHolder;
-use crate::time::Time;
 
 impl Lender {
     /// Returns `true` if the current view has started a wait for which no borrower list applies.
-    pub(crate) fn lacks_borrower_list(&self, now: Time) -> bool {
+    pub fn lacks_borrower_list(&self, now: Time) -> bool {
         self.history.lacks_list(now) || self.renewals.floor.predates_view
     }
 
     /// Returns how long loans without a known holder remain, in the history or in the ledgers of
     /// `keys`.
-    pub(crate) fn unknown_loans_remaining(
+    pub fn unknown_loans_remaining(
         &self,
         now: Time,
         type_id: TypeId,
@@ -41,7 +42,7 @@ impl Lender {
     }
 
     /// Returns `true` if the resource would open with a loan to an unknown debtor.
-    pub(crate) fn withholds(&self, now: Time, type_id: TypeId, key: &ResourceKey) -> bool {
+    pub fn withholds(&self, now: Time, type_id: TypeId, key: &ResourceKey) -> bool {
         let status = self.history.root_status(now, type_id, key);
         matches!(status, RootStatus::Active(MissingLedger::Unknown(..)))
     }

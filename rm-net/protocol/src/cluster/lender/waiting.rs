@@ -11,12 +11,13 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
+use rm_core::handover::lists::{BorrowerEntries, BorrowerEntry};
+use rm_core::handover::summary::NameSummary;
+use rm_core::id::{Incarnation, PeerId};
+use rm_core::runtime::Domain;
+use rm_core::time::Time;
+
 use super::Lender;
-use crate::handover::lists::{BorrowerEntries, BorrowerEntry};
-use crate::handover::summary::NameSummary;
-use crate::id::{Incarnation, PeerId};
-use crate::runtime::Domain;
-use crate::time::Time;
 
 /// The shortest delay between the last claim of a process and the release of its other names,
 /// while the root still waits for other processes.

@@ -1,10 +1,11 @@
 //! Tests of the creditor's side of a session.
 
+use SessionEffect::{Deliver, Disconnected, Ended, Heard, Silent, Void};
+use rm_core::item::OrphanRenewal;
+
 use super::*;
 use crate::session::Ticket;
-use crate::session::packet::OrphanRenewal;
 use crate::session::testing::{grant, ms, recall, revoke, want};
-use SessionEffect::{Deliver, Disconnected, Ended, Heard, Silent, Void};
 
 const L: Duration = Duration::from_secs(10);
 /// How long the creditor waits before reclaiming credit under a lease of `L`, in milliseconds.

@@ -3,9 +3,11 @@
 
 use core::time::Duration;
 
+use rm_core::lease::{BadLease, DebtorLease, LeaseTerms};
+use rm_core::time::Time;
+
 use super::renewal::IdleRequest;
 use super::{DebtorConfig, DebtorSession, DebtorState, Live};
-use crate::lease::{BadLease, DebtorLease, LeaseTerms};
 use crate::session::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects};
 use crate::session::link::{SessionLink, SessionSide, unexpected};
 use crate::session::packet::{
@@ -13,7 +15,6 @@ use crate::session::packet::{
 };
 use crate::session::saved::SavedSession;
 use crate::session::sequence::Window;
-use crate::time::Time;
 
 /// Maximum size of the variable-length parts of a hello that includes messages. It keeps the hello
 /// below the size limit for a connection's first packet.

@@ -7,13 +7,15 @@
 
 use core::time::Duration;
 
+use rm_core::item::{Item, OrphanRenewal};
+use rm_core::lease::Renewed;
+use rm_core::message::Message;
+use rm_core::time::Time;
+
 use super::{DebtorSession, DebtorState, Live};
-use crate::lease::Renewed;
-use crate::message::Message;
 use crate::session::effect::{SessionEffect, SessionEffects};
 use crate::session::link::unexpected;
-use crate::session::packet::{Body, Item, OrphanRenewal};
-use crate::time::Time;
+use crate::session::packet::Body;
 
 /// Number of renewals without a credit message after which a session may become idle.
 const QUIET_RENEWALS: u32 = 8;
@@ -66,7 +68,6 @@ impl DebtorSession {
     /// may have confirmed those loans already, and reclaims them with the session.
     ///
     /// Returns `None` under an idle lease, whose deadline moves back with the next renewal.
-    #[doc(hidden)]
     #[must_use]
     pub fn limit_to_lease(&self, answer: OrphanRenewal) -> Option<OrphanRenewal> {
         if self.is_idle() {
@@ -93,7 +94,6 @@ impl DebtorSession {
 
     /// Sends the next renewal after a sixteenth of the lease. Call this after each extension, to
     /// keep 0.9 of the lease available for the callers of a proxy.
-    #[doc(hidden)]
     pub fn renew_early(&mut self) {
         if let DebtorState::Live(live) = &mut self.state {
             live.lease.renew_early();
@@ -101,7 +101,6 @@ impl DebtorSession {
     }
 
     /// Schedules a renewal if one is due, without running the session's other timers.
-    #[doc(hidden)]
     pub fn renew_if_due(&mut self, now: Time) {
         self.mark_renewal(now);
     }

@@ -5,7 +5,7 @@
 //! comes from a different creditor or has different terms, communication ends but the lease stays
 //! valid. If it reveals an unrecoverable gap in the message sequence, the session is terminated.
 
-use crate::time::Time;
+use rm_core::time::Time;
 
 use super::super::effect::{
     EndReason, Misbehaviour, Refusal, SessionEffect, SessionEffects, TerminationReason,

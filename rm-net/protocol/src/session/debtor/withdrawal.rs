@@ -14,7 +14,6 @@ use super::DebtorSession;
 use crate::session::effect::{EndReason, TerminationReason};
 use crate::session::packet::Body;
 
-#[doc(hidden)]
 impl DebtorSession {
     /// Returns `true` if the session may need a withdrawal. The driver must then leave the next
     /// session number unused at this creditor, and must have no session there with a lower number.

@@ -1,7 +1,8 @@
 //! Conversion between a session's message sequences and their saved form.
 
+use rm_core::item::Item;
+
 use super::{Incoming, Outgoing, Window};
-use crate::session::packet::Item;
 use crate::session::saved::SavedSequences;
 
 impl SavedSequences {

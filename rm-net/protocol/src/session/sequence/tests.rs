@@ -292,7 +292,7 @@ fn repeated_register_updates_never_fill_window() {
 
 #[test]
 fn fragments_are_dropped_only_with_their_message() {
-    let message = Message::Fragment(crate::message::Fragment {
+    let message = Message::Fragment(rm_core::message::Fragment {
         is_downward: true,
         offset: 0,
         bytes: [1].into(),

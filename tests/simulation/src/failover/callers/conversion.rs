@@ -6,18 +6,19 @@ use core::task::{Context, Poll};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use rm_core::credit::{Classes, Credit as _, Level as _};
+use rm_core::owner::Precedence;
+use rm_core::resource::ResourceType;
+use rm_core::runtime::{AcquireError, Convert, Handle, Held, WaitMode};
+
 use super::super::Extra;
 use super::{
     Caller, Fault, HURRIED, HoldRecord, Holding, Local, Stage, WakeFlag, begin, check_denial,
     draw_wait_mode,
 };
-use crate::credit::{Classes, Credit as _, Level as _};
-use crate::owner::Precedence;
-use crate::resource::ResourceType;
-use crate::runtime::{AcquireError, Convert, Handle, Held, WaitMode};
 
 /// A conversion in progress. The hold keeps its credit until the conversion is granted.
-pub(in crate::testing::failover) struct Conversion<T: ResourceType> {
+pub(in crate::failover) struct Conversion<T: ResourceType> {
     future: Convert<T, Handle<T>, Held<T, Handle<T>>>,
     pub(super) bell: Arc<WakeFlag>,
     pub(super) record: HoldRecord<T>,

@@ -3,14 +3,16 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use rm_core::credit::{Classes, Opaque};
+use rm_core::handover::report::Report;
+use rm_core::id::{LoanId, ResourceKey, TypeId};
+use rm_core::item::Item;
+use rm_core::message::{Claim, Message, Unclaimed};
+use rm_core::testing::random::Random;
+use rm_core::time::Time;
+use rm_protocol::session::packet::Body;
+
 use super::super::plan::LEASE;
-use crate::cluster::Report;
-use crate::credit::{Classes, Opaque};
-use crate::id::{LoanId, ResourceKey, TypeId};
-use crate::message::{Claim, Message, Unclaimed};
-use crate::session::packet::{Body, Item};
-use crate::testing::random::Random;
-use crate::time::Time;
 
 /// The type of the *ballast*: messages that each stand for thousands of other locks.
 pub(super) const BALLAST: TypeId = TypeId(u32::MAX);
@@ -77,7 +79,7 @@ fn ballast(message: Message<Opaque>) -> Item {
 
 /// The backlog of one process. The default has no delays.
 #[derive(Debug, Default)]
-pub(in crate::testing::failover) struct Backlog {
+pub(in crate::failover) struct Backlog {
     random: Option<Random>,
     /// When the report of each epoch and registration is complete.
     complete_at: BTreeMap<(u32, u64), Time>,

@@ -6,6 +6,21 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use rm_core::id::{Incarnation, PeerId};
+use rm_core::item::Item;
+use rm_core::message::{Message, Unclaimed};
+use rm_core::runtime::{Domain, Host as _};
+use rm_core::time::Time;
+use rm_core::view::{Member, RootId, View};
+use rm_protocol::cluster::borrower::{
+    Borrower, BorrowerSession, Connectivity, CreditorKind, Debtors as _, PAUSE_MAX, PAUSE_MIN,
+    RelayWait, Renewal, STARTUP_MAX,
+};
+use rm_protocol::session::packet::{Body, HelloOptions, Packet};
+use rm_protocol::session::{
+    DebtorConfig, DebtorSession, EndReason, SessionEffect, SessionEffects, TerminationReason,
+    Ticket,
+};
 use smallvec::SmallVec;
 
 use super::super::extras::{Release, is_idle_recall};
@@ -14,20 +29,6 @@ use super::super::network::{ConnectionId, Side};
 use super::backlog::{BALLAST, other_claims};
 use super::relayed::is_increment;
 use super::{Backlog, ClaimEvent, Fault, Line, Outbox, PacketHeader, RelayedClient, Windows};
-use crate::cluster::borrower::{
-    Borrower, BorrowerSession, Connectivity, CreditorKind, Debtors as _, PAUSE_MAX, PAUSE_MIN,
-    RelayWait, Renewal, STARTUP_MAX,
-};
-use crate::id::{Incarnation, PeerId};
-use crate::message::{Message, Unclaimed};
-use crate::runtime::{Domain, Host as _};
-use crate::session::packet::{Body, HelloOptions, Item, Packet};
-use crate::session::{
-    DebtorConfig, DebtorSession, EndReason, SessionEffect, SessionEffects, TerminationReason,
-    Ticket,
-};
-use crate::time::Time;
-use crate::view::{Member, RootId, View};
 
 /// How long a new session waits for its first responses.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,7 +47,7 @@ struct Upward {
 
 /// The debtor side of a process, from its start until it dies.
 #[derive(Debug)]
-pub(in crate::testing::failover) struct Borrowing {
+pub(in crate::failover) struct Borrowing {
     pub(crate) domain: Domain,
     pub(crate) fake_host: Arc<DriftingHost>,
     pub(crate) party: Incarnation,

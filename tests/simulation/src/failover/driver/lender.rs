@@ -5,21 +5,23 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rm_core::id::{Boot, Incarnation, NodeId, PeerId};
+use rm_core::lease::{ClockCheck, JumpWatch, LeaseTerms};
+use rm_core::runtime::{Domain, Host as _};
+use rm_core::time::Time;
+use rm_core::view::{Member, MemberState, RootId, View};
+use rm_protocol::cluster::{Adopted, Borrowers, Frozen, Lender, Route, SavedLedgers};
+use rm_protocol::session::packet::{Body, Packet};
+use rm_protocol::session::{
+    CreditorConfig, CreditorSession, CreditorSessions, EndReason, Membership, SessionEffect,
+    SessionEffects, Window,
+};
+
 use super::super::extras::Release;
 use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
 use super::backlog::BALLAST;
 use super::{Backlog, Fault, Line, Out, Outbox, PacketHeader, Windows};
-use crate::cluster::{Adopted, Borrowers, Frozen, Lender, Route, SavedLedgers};
-use crate::id::{Boot, Incarnation, NodeId, PeerId};
-use crate::runtime::{Domain, Host as _};
-use crate::session::packet::{Body, Packet};
-use crate::session::{
-    ClockCheck, CreditorConfig, CreditorSession, CreditorSessions, EndReason, JumpWatch,
-    LeaseTerms, Membership, SessionEffect, SessionEffects, Window,
-};
-use crate::time::Time;
-use crate::view::{Member, MemberState, RootId, View};
 
 mod admission;
 
@@ -86,7 +88,7 @@ impl Downward {
 /// The creditor side of a cluster member. It is recreated each time the member registers with the
 /// cluster.
 #[derive(Debug)]
-pub(in crate::testing::failover) struct Lending {
+pub(in crate::failover) struct Lending {
     pub(crate) domain: Domain,
     pub(crate) fake_host: Arc<DriftingHost>,
     pub(crate) lender: Lender,

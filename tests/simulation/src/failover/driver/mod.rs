@@ -28,13 +28,15 @@ use self::backlog::Capacity;
 pub(super) use self::borrower::Borrowing;
 pub(super) use self::lender::Lending;
 pub(super) use self::relayed::RelayedClient;
+use rm_core::credit::Opaque;
+use rm_core::id::{Incarnation, LoanId, ResourceKey, Stamp};
+use rm_core::item::Item;
+use rm_core::message::{Claim, Message};
+use rm_core::view::{RootId, View};
+use rm_protocol::session::Window;
+use rm_protocol::session::packet::{Body, Packet};
+
 use super::network::ConnectionId;
-use crate::credit::Opaque;
-use crate::id::{Incarnation, LoanId, ResourceKey, Stamp};
-use crate::message::{Claim, Message};
-use crate::session::Window;
-use crate::session::packet::{Body, Item, Packet};
-use crate::view::{RootId, View};
 
 /// A human-readable description of a violation.
 #[derive(Debug)]

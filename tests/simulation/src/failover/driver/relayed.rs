@@ -6,17 +6,18 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use rm_core::error::LostReason;
+use rm_core::id::PeerId;
+use rm_core::item::Item;
+use rm_core::message::Message;
+use rm_core::runtime::{Domain, Host as _, LeaseDeadline};
+use rm_core::time::Time;
+use rm_protocol::cluster::borrower::Debtors;
+
 use super::super::extras::is_idle_recall;
 use super::super::fake_host::DriftingHost;
 use super::super::plan::LEASE;
 use super::{Fault, Outbox};
-use crate::cluster::borrower::Debtors;
-use crate::error::LostReason;
-use crate::id::PeerId;
-use crate::message::Message;
-use crate::runtime::{Domain, Host as _, LeaseDeadline};
-use crate::session::packet::Item;
-use crate::time::Time;
 
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -24,7 +25,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 const FIRST_PEER: u64 = 1 << 32;
 
 #[derive(Debug)]
-pub(in crate::testing::failover) struct RelayedClient {
+pub(in crate::failover) struct RelayedClient {
     pub(crate) domain: Domain,
     /// The relay's ID for the client. The client's ID for the relay is the next number.
     peer: PeerId,
@@ -105,24 +106,19 @@ pub(super) const fn is_increment(item: &Item) -> bool {
     matches!(&item.message, Message::Want(want) if want.is_increment)
 }
 
-impl Debtors for Option<RelayedClient> {
+impl Debtors for RelayedClient {
     type Debtor = PeerId;
 
     fn dismissed(&self) -> Vec<PeerId> {
-        let dismissed = self
-            .iter()
-            .filter(|client| client.host.is_stranded(client.peer));
-        dismissed.map(|client| client.peer).collect()
+        Vec::from_iter(self.host.is_stranded(self.peer).then_some(self.peer))
     }
 
     fn dismiss_all(&self) -> Vec<PeerId> {
-        if let Some(client) = self {
-            client.host.on_debtor_stranded(client.peer);
-        }
+        self.host.on_debtor_stranded(self.peer);
         self.dismissed()
     }
 
     fn has_left(&self, debtor: &PeerId) -> bool {
-        self.as_ref().is_none_or(|client| client.peer != *debtor)
+        self.peer != *debtor
     }
 }

@@ -1,7 +1,8 @@
 //! A crash, followed by further views while one client has yet to claim.
 
+use rm_core::resource::ResourceType;
+
 use super::{Faults, FollowUp, LEASE, SECOND, World, part};
-use crate::resource::ResourceType;
 
 impl Faults {
     /// Crashes a member and restarts it, while a client is paused or unreachable. In half of the

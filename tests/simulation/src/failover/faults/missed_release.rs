@@ -1,8 +1,9 @@
 //! A forced release that the holder misses, followed by an orderly change of root.
 
+use rm_core::resource::ResourceType;
+
 use super::super::callers::Caller;
 use super::{Fault, Faults, FollowUp, Force, LEASE, SECOND, World, drain, part};
-use crate::resource::ResourceType;
 
 impl Faults {
     /// Cuts a client off for less than a lease, and schedules the release of its lock. Returns

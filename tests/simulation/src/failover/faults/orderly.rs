@@ -1,7 +1,8 @@
 //! Orderly changes of members, each just after the clients have started.
 
+use rm_core::resource::ResourceType;
+
 use super::{Fault, Faults, FollowUp, SECOND, World, drain, part};
-use crate::resource::ResourceType;
 
 impl Faults {
     /// Closes the clients, and schedules their next start together with a change of members.

@@ -2,10 +2,11 @@
 
 use core::time::Duration;
 
+use rm_core::resource::ResourceType;
+use rm_core::time::Time;
+
 use super::super::driver::Lending;
 use super::{Extra, Fault, LEASE, World};
-use crate::resource::ResourceType;
-use crate::time::Time;
 
 /// The longest wait that need not be for a process. Rounding lets ledgers outlast a grace period.
 const NEGLIGIBLE: Duration = LEASE.checked_div(10).expect("the divisor is not zero");
@@ -15,7 +16,7 @@ impl<T: ResourceType> World<T> {
     ///
     /// A member that had no borrower list must wait for a lease instead, and so must every member
     /// that inherits its wait.
-    pub(in crate::testing::failover) fn check_wait(&mut self, index: usize) -> Result<(), Fault> {
+    pub(in crate::failover) fn check_wait(&mut self, index: usize) -> Result<(), Fault> {
         let process = &self.processes[index];
         let local = process.clock.read(self.now);
         let Some(lending) = process.live.as_ref().and_then(|live| live.lending.as_ref()) else {
@@ -55,10 +56,7 @@ impl<T: ResourceType> World<T> {
 impl Lending {
     /// Runs an eviction sweep, and checks that a grace period keeps only the idle resources that
     /// the root withholds. Returns `true` if the sweep has evicted a resource in a grace period.
-    pub(in crate::testing::failover) fn sweep<T: ResourceType>(
-        &self,
-        now: Time,
-    ) -> Result<bool, Fault> {
+    pub(in crate::failover) fn sweep<T: ResourceType>(&self, now: Time) -> Result<bool, Fault> {
         let count = self.domain.resource_count();
         self.domain.sweep();
         if !self.lender.is_active() || self.lender.grace(now).is_zero() {

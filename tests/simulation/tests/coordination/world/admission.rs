@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rm_core::coordination::Coordination;
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, View};
+use rm_protocol::coordination::Coordination;
 
 use super::{Fault, LEASE, M, Node, World, address, ensure};
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use rm_core::coordination::Coordination;
-use rm_core::testing::coordinator::Network;
+use rm_protocol::coordination::Coordination;
+use rm_simulation::coordinator::Network;
 
 use super::{CALM, Fault, LEASE, M, World, ensure};
 

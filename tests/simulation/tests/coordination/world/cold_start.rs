@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rm_core::coordination::Coordination;
 use rm_core::view::View;
+use rm_protocol::coordination::Coordination;
 
 use super::{Fault, LEASE, Loss, M, World, ensure};
 

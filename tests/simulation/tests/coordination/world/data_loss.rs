@@ -15,9 +15,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::coordination::{Coordination, Transaction};
 use rm_core::time::Time;
 use rm_core::view::{RootId, Silence, SurveyVerdict, View};
+use rm_protocol::coordination::{Coordination, Transaction};
 
 use super::{Fault, HEALED_AFTER, LEASE, M, World, address};
 

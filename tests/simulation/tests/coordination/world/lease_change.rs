@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use rm_core::coordination::{Answer, Coordination, LeaseChange};
-use rm_core::session::lease::{DRIFT_PER_MILLE, LeaseTerms};
+use rm_core::lease::{DRIFT_PER_MILLE, LeaseTerms};
 use rm_core::view::View;
+use rm_protocol::coordination::{Answer, Coordination, LeaseChange};
 
 use super::{Fault, LEASE, M, World, ensure};
 

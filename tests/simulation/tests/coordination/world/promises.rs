@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use rm_core::coordination::{CONFIRMATION_LIMIT, Coordination, PromiseMessage};
+use rm_core::handover::report::PromiseMessage;
 use rm_core::id::NodeId;
 use rm_core::time::Time;
 use rm_core::view::RootId;
+use rm_protocol::coordination::{CONFIRMATION_LIMIT, Coordination};
 
 use super::{Fault, HEALED_AFTER, LEASE, M, World, ensure};
 

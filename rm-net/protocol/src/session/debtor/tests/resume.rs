@@ -1,7 +1,8 @@
 //! Tests of resuming a session on a new connection.
 
+use rm_core::credit::Classes;
+
 use super::*;
-use crate::credit::Classes;
 use crate::session::packet::RefuseCode;
 use crate::session::sequence::CannotResume;
 
@@ -136,10 +137,10 @@ fn relay_sends_no_bye_after_a_gap() {
 fn a_renewal_precedes_the_first_claim_of_a_view() {
     let mut bench = Bench::live();
     let mut claim = want(1);
-    claim.message = crate::message::Message::Claim(crate::message::Claim {
+    claim.message = rm_core::message::Message::Claim(rm_core::message::Claim {
         epoch: 2,
-        loan: crate::id::LoanId::default(),
-        amount: crate::credit::Opaque::default(),
+        loan: rm_core::id::LoanId::default(),
+        amount: rm_core::credit::Opaque::default(),
         fence: 0,
         value: None,
         classes: Classes::NONE,

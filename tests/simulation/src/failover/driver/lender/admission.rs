@@ -1,13 +1,14 @@
 //! Admission of a debtor's connection to a new or an existing session.
 
+use rm_core::access::Identity;
+use rm_core::id::{NodeId, PeerId};
+use rm_core::time::Time;
+use rm_protocol::session::packet::{Body, Hello};
+use rm_protocol::session::{Admission, CreditorSession};
+
 use super::super::{Fault, Line, Outbox, PacketHeader};
 use super::{Downward, Lending};
-use crate::access::Identity;
-use crate::id::{NodeId, PeerId};
-use crate::session::packet::{Body, Hello};
-use crate::session::{Admission, CreditorSession};
-use crate::testing::failover::network::ConnectionId;
-use crate::time::Time;
+use crate::failover::network::ConnectionId;
 
 impl Lending {
     pub(super) fn on_hello(
@@ -78,7 +79,7 @@ impl Lending {
         Ok(())
     }
 
-    pub(in crate::testing::failover) fn on_broken(
+    pub(in crate::failover) fn on_broken(
         &mut self,
         id: ConnectionId,
         out: &mut Outbox,
