@@ -5,9 +5,9 @@
 //! any point.
 
 use bytes::{Bytes, BytesMut};
-use rm_net::frame::{FrameError, PacketCodec};
-use rm_net::wire;
 use rm_protocol::session::packet::{Body, Packet};
+use rm_wire as wire;
+use rm_wire::frame::{FrameError, PacketCodec};
 use tokio_util::codec::{Decoder as _, Encoder as _};
 
 /// Decodes `bytes` as data received on a connection.

@@ -8,6 +8,7 @@ use core::task::Poll;
 use std::sync::Arc;
 
 use rm_core::credit::Credit as _;
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::id::PeerId;
 use rm_core::resource::{Lending, ResourceType as _};
@@ -60,7 +61,7 @@ impl<S: Subject> Pair<S> {
     /// Notifies the debtor that the session is established.
     pub fn join(&self) {
         let lease = Arc::clone(&self.trust);
-        self.debtor.domain().on_creditor_up(ROOT, lease);
+        Driver::of(self.debtor.domain()).on_creditor_up(ROOT, lease);
     }
 
     /// Creates a request for the resource on the debtor.
@@ -129,7 +130,7 @@ impl<S: Subject> Pair<S> {
     /// expire.
     pub fn creditor_down(&self) {
         let domain = self.debtor.domain();
-        domain.on_creditor_down(ROOT, LostReason::SessionEnded);
+        Driver::of(domain).on_creditor_down(ROOT, LostReason::SessionEnded);
     }
 
     /// Asserts that neither node has holders or waiters, and that the lent credit equals the
@@ -211,7 +212,7 @@ impl<S: Subject> ModelPair for Joined<S> {
 fn carry<S: Subject>(from: &Node<S>, to: PeerId, receiver: &Node<S>, as_peer: PeerId) -> usize {
     let mut count = 0;
     while let Some(item) = from.next_sent(to) {
-        let delivered = receiver.domain().deliver(as_peer, item);
+        let delivered = Driver::of(receiver.domain()).deliver(as_peer, item);
         delivered.expect("a correct peer should not violate the protocol");
         count += 1;
         assert!(count < MESSAGES_MAX, "a node never stops sending messages");

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
+use rm_core::driver::Driver;
 use rm_core::modes::DeclaredType;
 use rm_core::runtime::{AcquireError, Domain};
 use rm_node::{Client, ConnectError};
@@ -79,7 +80,7 @@ impl Backend {
             // An unreachable server must not keep the caller from closing the client.
             Self::Remote(client) => {
                 let domain = client.domain();
-                let shutdown = domain.shut_down_after_holders(within);
+                let shutdown = Driver::of(domain).shut_down_after_holders(within);
                 shutdown.await.is_complete
             }
             Self::Local(session) => {

@@ -11,6 +11,7 @@ use futures_util::future::{
     AbortHandle, BoxFuture, FutureExt as _, Shared, abortable, join, select,
 };
 use pyo3::prelude::*;
+use rm_core::driver::Driver;
 use rm_core::inspect::Query;
 use rm_process::{ProcessBound, ProcessLocal, Unpoisoned as _};
 
@@ -200,7 +201,7 @@ impl LazyClient {
         // query confirms sooner that the idle or revoked credit has arrived.
         let in_use = self.connected();
         match in_use.as_ref().and_then(|client| client.backend.remote()) {
-            Some(client) if client.domain().return_idle() => {
+            Some(client) if Driver::of(client.domain()).return_idle() => {
                 select(prepared, pin!(client.inspect(Query::Status))).await;
             }
             _ => _ = prepared.await,

@@ -10,6 +10,7 @@ use core::time::Duration;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Instant;
 
+use rm_core::driver::Driver;
 use rm_core::id::{Incarnation, PeerId};
 use rm_core::item::Item;
 use rm_core::owner::Settings;
@@ -116,15 +117,18 @@ impl LocalClock {
         let mut sweep_at = self.now().after(SWEEP_INTERVAL);
         loop {
             let now = self.now();
-            domain.on_deadline(now);
+            Driver::of(domain).on_deadline(now);
 
             if now >= sweep_at {
-                domain.sweep();
+                Driver::of(domain).sweep();
                 sweep_at = now.after(SWEEP_INTERVAL);
             }
 
             // A deadline that is added after this read sets `is_rearmed`, which ends the wait.
-            let due = domain.next_deadline().unwrap_or(sweep_at).min(sweep_at);
+            let due = Driver::of(domain)
+                .next_deadline()
+                .unwrap_or(sweep_at)
+                .min(sweep_at);
             let is_rearmed = self.is_rearmed.lock().unpoisoned();
             let timeout = due.since(self.now());
             let waited = self

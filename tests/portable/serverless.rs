@@ -7,9 +7,9 @@ use std::io::Read as _;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use rm_net::clock::BootClock;
 use rm_net::fenced_file::{FencedFile, FencedFileError};
 use rm_net::{Client, Node};
+use rm_node::clock::BootClock;
 
 include!(concat!(env!("OUT_DIR"), "/lock_type.rs"));
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeNetwork;
 use rm_core::id::{Boot, Incarnation, NodeId, PeerId};
@@ -101,7 +102,7 @@ impl Star {
             else {
                 return count;
             };
-            let delivered = self.domain(to).deliver(from, item);
+            let delivered = Driver::of(self.domain(to)).deliver(from, item);
             delivered.expect("nodes follow the protocol");
         }
         panic!("messages are still in flight after {MESSAGES_MAX} deliveries");
@@ -111,7 +112,7 @@ impl Star {
     pub fn advance(&self, duration: Duration) {
         self.network.clock.advance(duration);
         for domain in &self.domains {
-            domain.on_deadline(self.network.now());
+            Driver::of(domain).on_deadline(self.network.now());
         }
         self.settle();
     }
@@ -125,9 +126,8 @@ impl Star {
         let session = self.sessions.borrow_mut().remove(&debtor);
         let (up, down) = session.expect("the debtor has a session");
         self.network.cut(up, down);
-        self.domain(debtor)
-            .on_creditor_down(up, LostReason::SessionEnded);
-        self.domain(0).on_debtor_down(down);
+        Driver::of(self.domain(debtor)).on_creditor_down(up, LostReason::SessionEnded);
+        Driver::of(self.domain(0)).on_debtor_down(down);
         self.settle();
     }
 
@@ -136,7 +136,7 @@ impl Star {
         let (up, down) = self.network.connect(debtor, 0);
         self.sessions.borrow_mut().insert(debtor, (up, down));
         let lease = Arc::new(LeaseDeadline::until(Time::MAX));
-        self.domain(debtor).on_creditor_up(up, lease);
+        Driver::of(self.domain(debtor)).on_creditor_up(up, lease);
         self.settle();
     }
 

@@ -39,6 +39,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use rm_core::driver::Driver;
 use rm_core::id::TypeId;
 use rm_core::monitor;
 use rm_core::testing::panic_text;
@@ -215,7 +216,7 @@ impl Execution {
         let own_setup = Rc::clone(setup);
         let deploy = move || {
             let deployment = Deployment::new(&own_setup.types.borrow());
-            deployment.server().on_epoch(EPOCH);
+            Driver::of(deployment.server()).on_epoch(EPOCH);
             RefCell::new(deployment)
         };
 

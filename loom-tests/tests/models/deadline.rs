@@ -3,6 +3,7 @@
 use core::future::IntoFuture;
 use core::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::time::Time;
 use rm_loom::check::{Bound, check};
 use rm_loom::engine::{block_on, join, thread};
@@ -33,7 +34,7 @@ fn read_in_time(node: &RwNode) -> bool {
 fn pass_time(node: &RwNode) {
     let now = Time::ZERO.after(TIMEOUT);
     node.set_clock(now);
-    node.domain().on_deadline(now);
+    Driver::of(node.domain()).on_deadline(now);
 }
 
 #[test]
@@ -62,7 +63,7 @@ fn deadline_wakes_blocked_waiter() {
             let late = node.clone();
             let asking = thread::spawn(move || read_in_time(&late));
             // Do not fire the timer until it has been set.
-            while node.domain().next_deadline().is_none() {
+            while Driver::of(node.domain()).next_deadline().is_none() {
                 thread::yield_now();
             }
             pass_time(&node);

@@ -7,6 +7,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use rm_core::driver::Driver;
 use rm_core::runtime::{Held, LeaseDeadline};
 use rm_loom::check::{Bound, check, check_each};
 use rm_loom::engine::{block_on, join, thread};
@@ -414,9 +415,9 @@ fn lost_hold_is_never_shared() {
         let lost = hold_read(&fast_path);
         let also_lost = hold_read(&fast_path);
         pair.creditor_down();
-        pair.root.domain().on_debtor_down(DEBTOR);
+        Driver::of(pair.root.domain()).on_debtor_down(DEBTOR);
         let trust = Arc::new(LeaseDeadline::until(LEASE_END));
-        pair.debtor.domain().on_creditor_up(ROOT, trust);
+        Driver::of(pair.debtor.domain()).on_creditor_up(ROOT, trust);
         let thread = thread::spawn(move || drop(also_lost));
         drop(pair.debtor_holds(Read));
         let guard = fast_path.take_cached(Read).expect("borrowed again");

@@ -6,6 +6,7 @@
 use core::task::Poll;
 use std::sync::Arc;
 
+use rm_core::driver::Driver;
 use rm_core::runtime::LeaseDeadline;
 use rm_loom::check::{Bound, check};
 use rm_loom::engine::{join, thread};
@@ -33,7 +34,7 @@ fn drowsy() -> RwPair {
             .expect("the credit should be cached"),
     );
     for node in [&pair.root, &pair.debtor] {
-        node.domain().sweep();
+        Driver::of(node.domain()).sweep();
     }
     pair
 }
@@ -42,7 +43,7 @@ fn drowsy() -> RwPair {
 fn resting() -> RwPair {
     let pair = drowsy();
     for node in [&pair.root, &pair.debtor] {
-        node.domain().sweep();
+        Driver::of(node.domain()).sweep();
     }
     pair
 }
@@ -61,7 +62,7 @@ fn race<R>(
 }
 
 fn sweep(node: &RwNode) {
-    node.domain().sweep();
+    Driver::of(node.domain()).sweep();
 }
 
 #[test]
@@ -294,7 +295,7 @@ fn idle_loan_is_reclaimed_when_session_ends() {
         Bound::Full,
         || {
             let pair = resting();
-            let down = |pair: &RwPair| pair.root.domain().on_debtor_down(DEBTOR);
+            let down = |pair: &RwPair| Driver::of(pair.root.domain()).on_debtor_down(DEBTOR);
             let (early, asking) = race(&pair, down, || {
                 let mut asking = pair.root.ask(Write);
                 (asking.poll(), asking)
@@ -331,11 +332,11 @@ fn idle_credit_is_not_granted_after_shutdown() {
 fn next_session_beside_a_sweep(pair: &RwPair) {
     let ended = |pair: &RwPair| {
         pair.creditor_down();
-        pair.root.domain().on_debtor_down(DEBTOR);
+        Driver::of(pair.root.domain()).on_debtor_down(DEBTOR);
     };
     race(pair, ended, || sweep(&pair.debtor));
     let lease = Arc::new(LeaseDeadline::until(LEASE_END));
-    pair.debtor.domain().on_creditor_up(ROOT, lease);
+    Driver::of(pair.debtor.domain()).on_creditor_up(ROOT, lease);
     assert!(pair.debtor.lock().try_read_cached().is_none());
     drop(pair.debtor_holds(Write));
     pair.assert_idle();

@@ -8,6 +8,7 @@ use core::time::Duration;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use rm_core::driver::Driver;
 use rm_core::runtime::{GracefulShutdown, Scope};
 use rm_core::sync::thread_number;
 use rm_loom::by_hand::ByHand;
@@ -97,9 +98,9 @@ fn graceful_shutdown_finds_idle_resources() {
                     .try_write_cached()
                     .expect("the credit should be cached"),
             );
-            pair.debtor.domain().sweep();
+            Driver::of(pair.debtor.domain()).sweep();
             let sweeping = pair.debtor.clone();
-            let thread = thread::spawn(move || sweeping.domain().sweep());
+            let thread = thread::spawn(move || Driver::of(sweeping.domain()).sweep());
             let end = ByHand::new(shut_down_gracefully(&pair.debtor));
             assert!(end.expect_ready().is_complete, "there should be no holders");
             join(thread);
@@ -125,20 +126,23 @@ fn graceful_shutdown_races_its_deadline() {
             let node = RwNode::root();
             let held = node.ask(Write).expect_ready().expect("free");
             let end = shut_down_gracefully(&node);
-            let now = node
-                .domain()
+            let now = Driver::of(node.domain())
                 .next_deadline()
                 .expect("the shutdown should have a deadline");
             let timer = node.clone();
             let thread = thread::spawn(move || {
                 timer.set_clock(now);
-                timer.domain().on_deadline(now);
+                Driver::of(timer.domain()).on_deadline(now);
             });
             drop(held);
             let report = block_on(end);
             assert!(report.is_complete || report.in_the_way.len() <= 1);
             join(thread);
-            assert_eq!(node.domain().next_deadline(), None, "no timer is left");
+            assert_eq!(
+                Driver::of(node.domain()).next_deadline(),
+                None,
+                "no timer is left"
+            );
         },
     );
 }
@@ -157,17 +161,17 @@ fn with_cached_credit(mode: RwMode) -> Nodes {
 /// of `rm-node`, which loom cannot run, makes the same calls.
 fn exit(pair: &Nodes) {
     let domain = pair.debtor.domain();
-    let shutdown = domain.shut_down_at_exit(thread_number(), Duration::from_secs(1));
+    let shutdown = Driver::of(domain).shut_down_at_exit(thread_number(), Duration::from_secs(1));
     assert!(shutdown.refuses_all_requests(), "one batch should suffice");
 
-    let has_guard = domain.is_held_over(ROOT);
+    let has_guard = Driver::of(domain).is_held_over(ROOT);
     if !has_guard {
-        domain.end_leases();
+        Driver::of(domain).end_leases();
     }
 
     pair.carry_up();
     if !has_guard {
-        pair.root.domain().on_debtor_down(DEBTOR);
+        Driver::of(pair.root.domain()).on_debtor_down(DEBTOR);
     }
 }
 
@@ -193,7 +197,7 @@ fn requests_during_exit(pair: &Nodes, mode: RwMode) {
         (Poll::Ready(Err(error)), _) => panic!("the exit failed a request early: {error}"),
         (Poll::Pending, request) => {
             assert!(is_free_at_root(pair), "the exit kept idle credit");
-            pair.debtor.domain().end_exit_delay();
+            Driver::of(pair.debtor.domain()).end_exit_delay();
             assert_eq!(
                 request.expect_woken().err(),
                 Some(AcquireError::ShuttingDown)
@@ -234,7 +238,7 @@ fn return_idle_races_cached_request() {
                 let mut request = other.debtor_asks(mode);
                 (request.poll(), request)
             });
-            assert!(pair.debtor.domain().return_idle());
+            assert!(Driver::of(pair.debtor.domain()).return_idle());
             let (outcome, request) = join(thread);
 
             // A request that lost the race borrows the credit again.

@@ -4,6 +4,7 @@
 //! Each model races the first use of a lock against one call from the session driver or the
 //! sweeper.
 
+use rm_core::driver::Driver;
 use rm_core::runtime::Role;
 use rm_loom::check::{Bound, check};
 use rm_loom::engine::{join, thread};
@@ -74,7 +75,7 @@ fn new_resource_observes_grace_period_end() {
                 grace: true,
             };
             let node = RwNode::new("root", role);
-            first_use_races(&node, |node| node.domain().end_grace());
+            first_use_races(&node, |node| Driver::of(node.domain()).end_grace());
             node.with_owner(|owner| assert_eq!(owner.cached(), owner.capital()));
         },
     );
@@ -87,7 +88,7 @@ fn new_resource_observes_new_epoch() {
         Bound::Full,
         || {
             let node = RwNode::root();
-            first_use_races(&node, |node| node.domain().on_epoch(2));
+            first_use_races(&node, |node| Driver::of(node.domain()).on_epoch(2));
             let epoch = node.with_owner(|owner| owner.last_loan().epoch);
             assert_eq!(epoch, 2);
         },
@@ -127,14 +128,14 @@ fn sweep_keeps_used_resources_and_counters() {
             let fence = first.fence();
             drop(first);
             let sweeping = node.clone();
-            let thread = thread::spawn(move || sweeping.domain().sweep());
+            let thread = thread::spawn(move || Driver::of(sweeping.domain()).sweep());
             let second = node.ask(Write).expect_ready().expect("free");
             join(thread);
             assert!(
                 second.fence() > fence,
                 "tokens should increase across a sweep"
             );
-            node.domain().sweep();
+            Driver::of(node.domain()).sweep();
             assert!(
                 node.lock().try_read_cached().is_none(),
                 "the lock should be held"
@@ -153,7 +154,7 @@ fn sweep_loses_no_incoming_want() {
         drop(pair.root.lock());
         let asking = pair.debtor_asks(Write).expect_waiting();
         let root = pair.root.clone();
-        let thread = thread::spawn(move || root.domain().sweep());
+        let thread = thread::spawn(move || Driver::of(root.domain()).sweep());
         pair.carry_up();
         join(thread);
         pair.settle();

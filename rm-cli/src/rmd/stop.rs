@@ -4,6 +4,7 @@
 
 use std::time::{Duration, Instant};
 
+use rm_core::driver::Driver;
 use rm_node::internal::NodeExt as _;
 use rm_node::{Client, Node};
 
@@ -88,7 +89,7 @@ pub(super) async fn collect_idle_credit(node: &Node, signals: &mut Signals) {
 pub(super) async fn recall_idle_loans(node: &Node, within: Duration, signals: &mut Signals) {
     let recalled = async {
         let _ = tokio::time::timeout(within.max(RECALL_MIN), node.recall_idle_loans()).await;
-        let must_wait = || node.domain().is_claiming() && node.totals().loans > 0;
+        let must_wait = || Driver::of(node.domain()).is_claiming() && node.totals().loans > 0;
         if !must_wait() {
             return;
         }

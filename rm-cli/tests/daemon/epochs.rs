@@ -2,11 +2,11 @@
 
 use rm_core::id::Stamp;
 use rm_core::view::View;
-use rm_net::frame::PacketCodec;
 use rm_protocol::session::packet::{Body, Hello, Packet};
 use rm_test_support::cli::Daemon;
 use rm_test_support::net::{Raw, connect, hello, within};
 use rm_test_support::proxy::Proxy;
+use rm_wire::frame::PacketCodec;
 use tokio_util::codec::Encoder as _;
 
 /// Sends `hello` in `epoch`, and returns the view with which the server answers.

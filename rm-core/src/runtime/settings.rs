@@ -104,7 +104,7 @@ pub enum Role {
         /// The epoch in which the root lends.
         epoch: u32,
         /// Whether loans from a previous process incarnation may still exist. If so, all credit
-        /// counts as lent until [`Domain::end_grace`](super::Domain::end_grace) is called.
+        /// counts as lent until [`Driver::end_grace`](crate::driver::Driver::end_grace) is called.
         grace: bool,
     },
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rm_core::credit::Classes;
 use rm_core::credit::Opaque;
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
 use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, ResourceKey, Stamp, TypeId, Version};
@@ -169,11 +170,11 @@ fn host_is_notified_when_the_last_user_is_dropped_despite_a_background_task() {
 fn grant_beyond_the_resource_limit_is_returned() {
     let (domain, fake_host) = domain(Role::Debtor, |settings| settings.resources_max = 1);
     let _full: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
-    domain.on_creditor_up(
+    Driver::of(&domain).on_creditor_up(
         CREDITOR,
         Arc::new(LeaseDeadline::until(Time::from_nanos(100))),
     );
-    domain
+    Driver::of(&domain)
         .deliver(CREDITOR, grant("y", RwCredit::READ))
         .expect("no protocol violation");
     let said = fake_host.said();
@@ -206,8 +207,8 @@ fn resource_that_moves_to_an_unconnected_root_and_back_is_claimed() {
         .into_iter()
         .find(|key| both.root_id(RwLockType::ID, key) == Some(member(comes).id()));
     let moves = moves.expect("the new member is the root of half of the keys");
-    assert!(domain.adopt(&view(1, &[stays])).is_some());
-    domain.on_root_up(
+    assert!(Driver::of(&domain).adopt(&view(1, &[stays])).is_some());
+    Driver::of(&domain).on_root_up(
         member(stays).id(),
         CREDITOR,
         Arc::new(LeaseDeadline::until(Time::MAX)),
@@ -216,13 +217,15 @@ fn resource_that_moves_to_an_unconnected_root_and_back_is_claimed() {
         key: moves,
         ..grant("x", RwCredit::READ)
     };
-    domain.deliver(CREDITOR, lent).expect("a correct creditor");
-    assert!(domain.adopt(&both).is_some());
+    Driver::of(&domain)
+        .deliver(CREDITOR, lent)
+        .expect("a correct creditor");
+    assert!(Driver::of(&domain).adopt(&both).is_some());
     assert!(
         fake_host.said().is_empty(),
         "there is no session with the new root"
     );
-    assert!(domain.adopt(&view(3, &[stays])).is_some());
+    assert!(Driver::of(&domain).adopt(&view(3, &[stays])).is_some());
     let said = fake_host.said();
     assert!(
         matches!(&said[..], [(CREDITOR, item)] if matches!(item.message, Message::Claim(_))),
@@ -234,10 +237,10 @@ fn resource_that_moves_to_an_unconnected_root_and_back_is_claimed() {
 fn possibly_stale_state_survives_eviction_of_the_resource() {
     let (domain, _) = domain(ROOT, |_| {});
     let all = RwLockType::default().capital(&key("x"));
-    let wanted = domain.deliver(DEBTOR, want("x", all));
+    let wanted = Driver::of(&domain).deliver(DEBTOR, want("x", all));
     wanted.expect("no protocol violation");
-    domain.on_debtor_down(DEBTOR);
-    domain.sweep();
+    Driver::of(&domain).on_debtor_down(DEBTOR);
+    Driver::of(&domain).sweep();
     assert_eq!(domain.totals().resources, 0);
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let reader = now_or_never(lock, RwCredit::READ).expect("free");
@@ -248,7 +251,7 @@ fn possibly_stale_state_survives_eviction_of_the_resource() {
 #[test]
 fn restarted_root_reports_values_as_unknown() {
     let (domain, _) = domain(ROOT, |_| {});
-    domain.doubt_values();
+    Driver::of(&domain).doubt_values();
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let all = *lock.capital();
     let writer = now_or_never(lock, all).expect("free");
@@ -275,7 +278,7 @@ fn a_resource_with_a_value_stays_until_the_value_is_empty() {
         let writer = now_or_never(lock, all).expect("free");
         writer.set_value(bytes).expect("held");
         drop(writer);
-        domain.sweep();
+        Driver::of(&domain).sweep();
         assert_eq!(domain.totals().resources, resources);
     }
 }
@@ -291,13 +294,13 @@ fn timer_of_a_granted_request_is_removed_with_its_resource() {
         let mut writing = pin!(Acquire::new(lock, ask(all, hour)));
         let mut cx = Context::from_waker(Waker::noop());
         assert!(writing.as_mut().poll(&mut cx).is_pending());
-        assert!(domain.next_deadline().is_some());
+        assert!(Driver::of(&domain).next_deadline().is_some());
         drop(reader);
         assert!(writing.as_mut().poll(&mut cx).is_ready());
     }
-    domain.sweep();
+    Driver::of(&domain).sweep();
     assert_eq!(domain.totals().resources, 0);
-    assert_eq!(domain.next_deadline(), None);
+    assert_eq!(Driver::of(&domain).next_deadline(), None);
 }
 
 #[test]
@@ -311,7 +314,7 @@ fn deadline_expires_even_if_the_host_clock_lags_behind() {
     let mut cx = Context::from_waker(Waker::noop());
     assert!(writing.as_mut().poll(&mut cx).is_pending());
     // Fire the timer without advancing the host's own clock.
-    domain.on_deadline(Time::from_nanos(2_000_000_000));
+    Driver::of(&domain).on_deadline(Time::from_nanos(2_000_000_000));
     assert_eq!(fake_host.now(), Time::ZERO);
     assert!(writing.as_mut().poll(&mut cx).is_ready());
 }
@@ -320,37 +323,37 @@ fn deadline_expires_even_if_the_host_clock_lags_behind() {
 fn hold_reports_its_remaining_validity_and_zero_after_the_session_ends() {
     let (domain, _) = domain(Role::Debtor, |_| {});
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
-    domain.on_creditor_up(
+    Driver::of(&domain).on_creditor_up(
         CREDITOR,
         Arc::new(LeaseDeadline::until(Time::from_nanos(100))),
     );
-    domain
+    Driver::of(&domain)
         .deliver(CREDITOR, grant("x", RwCredit::READ))
         .expect("no protocol violation");
     let held = now_or_never(lock, RwCredit::READ).expect("it was granted");
     assert_eq!(held.valid_for(), Some(Duration::from_nanos(100)));
-    domain.on_creditor_down(CREDITOR, LostReason::SessionEnded);
+    Driver::of(&domain).on_creditor_down(CREDITOR, LostReason::SessionEnded);
     assert_eq!(held.valid_for(), Some(Duration::ZERO));
 }
 
 #[test]
 fn debtor_over_its_cache_limit_returns_only_the_excess() {
     let (domain, fake_host) = domain(Role::Debtor, |settings| settings.cached_max = 3);
-    domain.on_creditor_up(
+    Driver::of(&domain).on_creditor_up(
         CREDITOR,
         Arc::new(LeaseDeadline::until(Time::from_nanos(100))),
     );
     for name in ["a", "b", "c", "d", "e"] {
-        domain
+        Driver::of(&domain)
             .deliver(CREDITOR, grant(name, RwCredit::READ))
             .expect("no protocol violation");
     }
     // The first eviction sweep only marks the resources as unused.
-    domain.sweep();
+    Driver::of(&domain).sweep();
     assert_eq!(fake_host.said().len(), 0);
-    domain.sweep();
+    Driver::of(&domain).sweep();
     assert_eq!(fake_host.said().len(), 2);
-    domain.sweep();
+    Driver::of(&domain).sweep();
     assert_eq!(domain.totals().resources, 3);
 }
 
@@ -410,21 +413,25 @@ fn graceful_shutdown_wakes_its_caller_after_the_last_release() {
     drop(last);
     assert_eq!(count.0.load(Ordering::Relaxed), 1);
     assert!(end.as_mut().poll(&mut cx).is_ready());
-    assert_eq!(domain.next_deadline(), None, "the shutdown leaves no timer");
+    assert_eq!(
+        Driver::of(&domain).next_deadline(),
+        None,
+        "the shutdown leaves no timer"
+    );
 }
 
 #[test]
 fn graceful_shutdown_that_times_out_reports_blockers_and_continues() {
     let (domain, fake_host) = domain(Role::Debtor, |_| {});
-    domain.on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(Time::MAX)));
-    domain
+    Driver::of(&domain).on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(Time::MAX)));
+    Driver::of(&domain)
         .deliver(CREDITOR, grant("x", RwCredit::READ))
         .expect("no protocol violation");
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let held = Held::try_cached(lock, &RwCredit::READ, None, Some("backup")).expect("it is cached");
     let mut end = domain.shut_down_gracefully(Scope::Everything, SOON);
     fake_host.clock.set(Time::from_nanos(6_000_000_000));
-    domain.on_deadline(fake_host.now());
+    Driver::of(&domain).on_deadline(fake_host.now());
     let report = report(&mut end).expect("the shutdown timed out");
     assert!(!report.is_complete);
     let [held_here] = &report.in_the_way[..] else {
@@ -443,8 +450,8 @@ fn graceful_shutdown_that_times_out_reports_blockers_and_continues() {
 #[test]
 fn graceful_shutdown_continues_after_its_future_is_dropped() {
     let (domain, fake_host) = domain(Role::Debtor, |_| {});
-    domain.on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(Time::MAX)));
-    domain
+    Driver::of(&domain).on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(Time::MAX)));
+    Driver::of(&domain)
         .deliver(CREDITOR, grant("x", RwCredit::READ))
         .expect("no protocol violation");
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
@@ -500,9 +507,9 @@ fn immediate_shutdown_completes_a_graceful_shutdown() {
 fn graceful_shutdown_returns_many_resources_in_batches() {
     const MANY: usize = 20_000;
     let (domain, fake_host) = domain(Role::Debtor, |_| {});
-    domain.on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(Time::MAX)));
+    Driver::of(&domain).on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(Time::MAX)));
     for number in 0..MANY {
-        domain
+        Driver::of(&domain)
             .deliver(CREDITOR, grant(&number.to_string(), RwCredit::READ))
             .expect("no protocol violation");
     }
@@ -510,9 +517,11 @@ fn graceful_shutdown_returns_many_resources_in_batches() {
     let first = fake_host.said().len();
     assert!((16_384..17_500).contains(&first), "{first} in one batch");
     assert_eq!(report(&mut end), None);
-    let next = domain.next_deadline().expect("another batch is scheduled");
+    let next = Driver::of(&domain)
+        .next_deadline()
+        .expect("another batch is scheduled");
     fake_host.clock.set(next);
-    domain.on_deadline(next);
+    Driver::of(&domain).on_deadline(next);
     assert_eq!(first + fake_host.said().len(), MANY);
     assert!(
         report(&mut end)
@@ -546,7 +555,9 @@ fn lent_of(name: &str, change: impl FnOnce(&mut DomainSettings)) -> (RwCredit, u
         key: key(name),
         message: Message::Want(want),
     };
-    domain.deliver(PeerId(7), item).expect("a correct peer");
+    Driver::of(&domain)
+        .deliver(PeerId(7), item)
+        .expect("a correct peer");
     let said = fake_host.said();
     let [(_, Item { message, .. })] = &said[..] else {
         panic!("one answer: {said:?}");

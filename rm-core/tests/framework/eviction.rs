@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::id::PeerId;
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType as _;
@@ -90,9 +91,9 @@ fn sweep_reports_whether_anything_was_used_since_the_last_sweep() {
     let mut net = pair(|_| {});
     for _ in 0..2 {
         read(&mut net, "x");
-        assert!(net.domain(1).sweep_once());
+        assert!(Driver::of(net.domain(1)).sweep_once());
         sweeps(&mut net);
-        assert!(!net.domain(1).sweep_once());
+        assert!(!Driver::of(net.domain(1)).sweep_once());
     }
 }
 
@@ -136,8 +137,8 @@ fn events_of_unrelated_sessions_do_not_reset_the_idle_time() {
     // Short-lived clients connect to the debtor and disconnect without requesting the lock.
     for client in 1_000..1_030 {
         net.advance(Duration::from_secs(5));
-        net.domain(1).on_debtor_unresponsive(PeerId(client));
-        net.domain(1).on_debtor_down(PeerId(client));
+        Driver::of(net.domain(1)).on_debtor_unresponsive(PeerId(client));
+        Driver::of(net.domain(1)).on_debtor_down(PeerId(client));
         sweeps(&mut net);
     }
     assert_eq!(net.domain(1).totals().idle_returns, 1);
@@ -205,7 +206,7 @@ fn least_recently_used_resources_are_evicted_first() {
     // Ask the root which locks are still lent, because inspecting a lock at the debtor would count
     // as using it.
     let is_lent = |number: &u32| {
-        !net.domain(0)
+        !Driver::of(net.domain(0))
             .debtors(RwLockType::ID, &key(&name(*number)))
             .is_empty()
     };
@@ -255,7 +256,7 @@ fn recalled_idle_credit_is_returned_once() {
     let mut writing = pin!(async { lock.write().await.expect("granted").fence() });
     let mut cx = Context::from_waker(Waker::noop());
     assert!(writing.as_mut().poll(&mut cx).is_pending());
-    net.domain(1).sweep();
+    Driver::of(net.domain(1)).sweep();
     net.settle();
     assert!(writing.as_mut().poll(&mut cx).is_ready());
     assert_eq!(net.sent().1, 1);
@@ -380,14 +381,14 @@ fn unresponsive_debtor_with_a_loan_at_rest_gets_no_credit_until_it_responds() {
     read(&mut net, "x");
     sweeps(&mut net);
     let peer = net.peer_of_debtor(1);
-    net.domain(0).on_debtor_unresponsive(peer);
+    Driver::of(net.domain(0)).on_debtor_unresponsive(peer);
     let lock = net.lock(1, "x");
     let mut writing = pin!(async { lock.write().await.expect("granted").fence() });
     let mut cx = Context::from_waker(Waker::noop());
     assert!(writing.as_mut().poll(&mut cx).is_pending());
     net.settle();
     assert!(writing.as_mut().poll(&mut cx).is_pending());
-    net.domain(0).on_debtor_heard(peer);
+    Driver::of(net.domain(0)).on_debtor_heard(peer);
     net.settle();
     assert!(writing.as_mut().poll(&mut cx).is_ready());
 }
@@ -397,7 +398,7 @@ fn root_resource_at_rest_resumes_in_the_current_epoch() {
     let mut net = pair(|_| {});
     read(&mut net, "x");
     sweeps(&mut net);
-    net.domain(0).on_epoch(7);
+    Driver::of(net.domain(0)).on_epoch(7);
     assert_eq!(write(&mut net, 0, "x") >> 32, 7);
 }
 
@@ -422,7 +423,7 @@ fn listings_and_totals_are_unchanged_for_resources_at_rest() {
         sweeps(&mut net);
         assert_eq!(list(&net), before);
         assert_eq!(net.domain(1).totals(), totals);
-        let debtors = net.domain(0).debtors(RwLockType::ID, &key("a"));
+        let debtors = Driver::of(net.domain(0)).debtors(RwLockType::ID, &key("a"));
         assert_eq!(debtors, [net.peer_of_debtor(1)]);
     }
 }
@@ -451,7 +452,7 @@ fn hold_is_counted_the_same_in_compact_and_expanded_ledgers() {
     net.advance(MINUTE);
     let counted = |net: &Net| {
         let totals = net.domain(1).totals();
-        let over = net.domain(1).holds_over(net.peer_of_creditor(1));
+        let over = Driver::of(net.domain(1)).holds_over(net.peer_of_creditor(1));
         (
             over,
             totals.holds,
@@ -542,7 +543,7 @@ mod stress {
         }
         sweeps(&mut net);
         net.advance(2 * MINUTE);
-        net.domain(1).sweep();
+        Driver::of(net.domain(1)).sweep();
         let returns = net.sent().1;
         assert!((1..=16_384).contains(&returns), "{returns}");
         net.settle();

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::fake::FakeHost;
 use rm_core::runtime::Domain;
 use rm_core::time::Time;
@@ -42,7 +43,7 @@ impl Side {
         let view = self.lender.view().expect("a view");
         let key = names_at(view, self.lender.id(), "lock/").next();
         let item = want(key.expect("a name"));
-        let delivered = self.domain.deliver(single_node::DEBTOR, item);
+        let delivered = Driver::of(&self.domain).deliver(single_node::DEBTOR, item);
         delivered.expect("a valid want");
     }
 

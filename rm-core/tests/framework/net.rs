@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use rm_core::credit::Credit as _;
 use rm_core::deadlock::Probe;
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeNetwork;
 use rm_core::id::{Boot, Incarnation, NodeId, PeerId, ResourceKey};
@@ -163,7 +164,7 @@ impl Net {
             lease: Arc::new(LeaseDeadline::until(deadline)),
         };
         let lease = Arc::clone(&session.lease);
-        self.domain(node).on_creditor_up(session.up, lease);
+        Driver::of(self.domain(node)).on_creditor_up(session.up, lease);
         self.nodes[node].session = Some(session);
     }
 
@@ -172,15 +173,14 @@ impl Net {
     pub fn end(&mut self, node: usize) {
         let session = self.nodes[node].session.take().expect("a session");
         self.network.cut(session.up, session.down);
-        self.domain(node)
-            .on_creditor_down(session.up, LostReason::SessionEnded);
+        Driver::of(self.domain(node)).on_creditor_down(session.up, LostReason::SessionEnded);
         for below in 0..self.len() {
             if self.nodes[below].creditor == Some(node) && self.nodes[below].session.is_some() {
                 self.end(below);
             }
         }
         let creditor = self.nodes[node].creditor.expect("the node is not the root");
-        self.domain(creditor).on_debtor_down(session.down);
+        Driver::of(self.domain(creditor)).on_debtor_down(session.down);
     }
 
     /// Returns the ID by which the creditor of `debtor` identifies their session.
@@ -206,7 +206,7 @@ impl Net {
     pub fn advance(&self, duration: Duration) {
         self.network.clock.advance(duration);
         for node in &self.nodes {
-            node.domain.on_deadline(self.now());
+            Driver::of(&node.domain).on_deadline(self.now());
         }
     }
 
@@ -224,7 +224,7 @@ impl Net {
             .network
             .next_message(peer)
             .expect("the session has a message");
-        self.domain(to)
+        Driver::of(self.domain(to))
             .deliver(from, item)
             .expect("no peer misbehaves");
         true
@@ -246,7 +246,7 @@ impl Net {
             return false;
         };
         if let Some((to, from)) = self.network.address(peer) {
-            self.domain(to).on_probe(from, probe);
+            Driver::of(self.domain(to)).on_probe(from, probe);
         }
         true
     }
@@ -274,7 +274,7 @@ impl Net {
     /// Runs an eviction sweep at every node and delivers the resulting messages.
     pub fn sweep(&mut self) {
         for node in 0..self.len() {
-            self.domain(node).sweep();
+            Driver::of(self.domain(node)).sweep();
         }
         self.settle();
     }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
 use rm_core::id::{LoanId, PeerId};
@@ -39,7 +40,7 @@ fn adopt(domain: &Domain, epoch: u32) -> RootId {
     };
     let root = member.id();
     let view = View::new(epoch, Duration::from_secs(15), vec![member]);
-    domain.adopt(&Arc::new(view.expect("a valid view")));
+    Driver::of(domain).adopt(&Arc::new(view.expect("a valid view")));
     root
 }
 
@@ -47,7 +48,7 @@ fn adopt(domain: &Domain, epoch: u32) -> RootId {
 fn move_to(domain: &Domain, epoch: u32, peer: PeerId, deadline: Time) -> Arc<LeaseDeadline> {
     let root = adopt(domain, epoch);
     let lease = Arc::new(LeaseDeadline::until(deadline));
-    domain.on_root_up(root, peer, Arc::clone(&lease));
+    Driver::of(domain).on_root_up(root, peer, Arc::clone(&lease));
     lease
 }
 
@@ -64,7 +65,7 @@ fn claiming() -> (Domain, Arc<FakeHost>, Hold, Arc<LeaseDeadline>) {
 fn the_expiry_of_the_new_session_does_not_shorten_a_hold() {
     let (domain, host, held, lease) = claiming();
     host.clock.set(EARLIER);
-    domain.on_creditor_down(NEW_ROOT, LostReason::LeaseExpired);
+    Driver::of(&domain).on_creditor_down(NEW_ROOT, LostReason::LeaseExpired);
     assert!(held.is_valid());
     assert_eq!(lease.claims_valid_until(), LEASE);
     host.clock.set(LEASE);
@@ -90,7 +91,7 @@ fn the_next_session_waits_for_the_loans_that_the_expired_session_claimed() {
 fn the_timer_wakes_a_holder_when_its_unconfirmed_loan_expires() {
     let (domain, host, held, _) = claiming();
     host.clock.set(EARLIER);
-    domain.on_creditor_down(NEW_ROOT, LostReason::LeaseExpired);
+    Driver::of(&domain).on_creditor_down(NEW_ROOT, LostReason::LeaseExpired);
 
     // No session remains that could report the expiry.
     let woken = Arc::new(Woken(AtomicBool::new(false)));
@@ -98,10 +99,10 @@ fn the_timer_wakes_a_holder_when_its_unconfirmed_loan_expires() {
     let mut lost = pin!(held.lost());
     let mut cx = Context::from_waker(&waker);
     assert!(lost.as_mut().poll(&mut cx).is_pending());
-    assert_eq!(domain.next_deadline(), Some(LEASE));
+    assert_eq!(Driver::of(&domain).next_deadline(), Some(LEASE));
 
     host.clock.set(LEASE);
-    domain.on_deadline(LEASE);
+    Driver::of(&domain).on_deadline(LEASE);
     assert!(woken.0.load(Ordering::Relaxed));
 }
 
@@ -116,7 +117,7 @@ fn a_confirmation_under_an_expired_lease_wakes_the_holder() {
 
     // The timer runs after the session has accepted the confirmation, but before its delivery.
     host.clock.set(EARLIER);
-    domain.on_deadline(EARLIER);
+    Driver::of(&domain).on_deadline(EARLIER);
     assert!(!woken.0.load(Ordering::Relaxed));
 
     let first_loan = |epoch| LoanId { epoch, counter: 1 };
@@ -128,7 +129,7 @@ fn a_confirmation_under_an_expired_lease_wakes_the_holder() {
         limit: 100,
         value: None,
     });
-    let delivered = domain.deliver(NEW_ROOT, item(confirmation));
+    let delivered = Driver::of(&domain).deliver(NEW_ROOT, item(confirmation));
     delivered.expect("no protocol violation");
     assert!(woken.0.load(Ordering::Relaxed));
 }
@@ -156,14 +157,14 @@ fn the_end_of_the_new_session_ends_an_unconfirmed_hold() {
 #[test]
 fn a_final_close_invalidates_an_unconfirmed_hold() {
     let (domain, _, held, _) = claiming();
-    domain.end_leases();
+    Driver::of(&domain).end_leases();
     assert!(!held.is_valid());
 }
 
 #[test]
 fn no_lease_starts_after_a_final_close() {
     let (domain, ..) = claiming();
-    domain.end_leases();
+    Driver::of(&domain).end_leases();
     assert_eq!(move_to(&domain, 3, PeerId(8), LEASE).deadline(), None);
 }
 
@@ -175,7 +176,7 @@ fn renewed_until(now: Time, epoch: u32, deadline: Time) -> Option<Time> {
     let (domain, host, held, lease) = claiming();
     assert!(lease.extend(LATER));
     host.clock.set(now);
-    domain.on_orphans_renewed(NEW_ROOT, OrphanRenewal { epoch, deadline });
+    Driver::of(&domain).on_orphans_renewed(NEW_ROOT, OrphanRenewal { epoch, deadline });
     held.valid_for().map(|left| now.after(left))
 }
 
@@ -244,17 +245,17 @@ fn a_client_keeps_the_session_for_which_the_claim_of_a_held_lock_is_queued() {
 #[test]
 fn a_relay_keeps_the_session_for_which_the_claim_of_a_lent_lock_is_queued() {
     let domain = congested();
-    let delivered = domain.deliver(DEBTOR, want(READ));
+    let delivered = Driver::of(&domain).deliver(DEBTOR, want(READ));
     delivered.expect("no protocol violation");
     move_to(&domain, 2, NEW_ROOT, LEASE);
 
     let is_unlent_after_a_review = || {
-        domain.stop_lending(NEW_ROOT);
-        domain.review_leases();
-        domain.stop_lending(NEW_ROOT)
+        Driver::of(&domain).stop_lending(NEW_ROOT);
+        Driver::of(&domain).review_leases();
+        Driver::of(&domain).stop_lending(NEW_ROOT)
     };
     assert!(!is_unlent_after_a_review());
 
-    domain.on_debtor_down(DEBTOR);
+    Driver::of(&domain).on_debtor_down(DEBTOR);
     assert!(is_unlent_after_a_review());
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
 use rm_core::id::PeerId;
@@ -45,25 +46,29 @@ fn a_proxy_does_not_take_the_expiry_of_its_relay_for_a_forced_release() {
     let settings = DomainSettings::new("relay", Settings::default());
     let relay = Domain::new(settings, Role::Debtor, Arc::clone(&host) as Arc<dyn Host>);
     let relay = relay.with_type(RwLockType::default());
-    relay.on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(LEASE)));
+    Driver::of(&relay).on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(LEASE)));
     lend_all(&relay);
 
     let (proxy, _) = domain(Role::Debtor);
-    proxy.on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(LEASE)));
+    Driver::of(&proxy).on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(LEASE)));
     let forward_to_proxy = || {
         while let Some(item) = host.0.next_said_to(DEBTOR) {
-            proxy.deliver(CREDITOR, item).expect("no violation");
+            Driver::of(&proxy)
+                .deliver(CREDITOR, item)
+                .expect("no violation");
         }
     };
 
     let proxied = lock(&proxy);
-    relay.deliver(DEBTOR, want(READ)).expect("no violation");
+    Driver::of(&relay)
+        .deliver(DEBTOR, want(READ))
+        .expect("no violation");
     forward_to_proxy();
     let held = hold(&proxied, READ);
 
     host.0.clock.set(LEASE);
-    relay.on_deadline(LEASE);
-    relay.review_leases();
+    Driver::of(&relay).on_deadline(LEASE);
+    Driver::of(&relay).review_leases();
     forward_to_proxy();
     assert_eq!(held.why_lost(), Some(LostReason::LeaseExpired));
 }

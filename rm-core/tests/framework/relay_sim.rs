@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeNetwork;
 use rm_core::id::{Boot, Incarnation, NodeId, PeerId};
@@ -147,7 +148,7 @@ impl World {
         let domain = Domain::new(DomainSettings::new("node", owner), role, host);
         let domain = domain.with_type(RwLockType::default());
         if node == RELAY {
-            domain.adopt(&self.view);
+            Driver::of(&domain).adopt(&self.view);
         }
         domain
     }
@@ -173,7 +174,7 @@ impl World {
         let (up, down) = known.unwrap_or_else(|| self.network.mail.connect(debtor, creditor));
         // The lease of a root counts from the sending of the renewal, which may be a while ago.
         let delayed = LEASE - TICK * self.random.u32(0..10);
-        let length = self.domains[creditor]
+        let length = Driver::of(&self.domains[creditor])
             .lease_for(down, LEASE)
             .unwrap_or(delayed);
         let deadline = self.network.now().after(length);
@@ -188,7 +189,11 @@ impl World {
         }
         let lease = Arc::new(LeaseDeadline::until(deadline));
         let root = self.view.members().get(node).map(Member::id);
-        self.domains[debtor].on_root_up(root.unwrap_or_default(), up, Arc::clone(&lease));
+        Driver::of(&self.domains[debtor]).on_root_up(
+            root.unwrap_or_default(),
+            up,
+            Arc::clone(&lease),
+        );
         self.sessions[node] = Some(Session {
             up,
             down,
@@ -201,8 +206,9 @@ impl World {
         let (now, (debtor, creditor)) = (self.network.now(), Self::ends(node));
         if let Some(session) = self.sessions[node].take_if(|it| it.reclaim_at <= now) {
             self.network.mail.cut(session.up, session.down);
-            self.domains[debtor].on_creditor_down(session.up, LostReason::LeaseExpired);
-            self.domains[creditor].on_debtor_down(session.down);
+            Driver::of(&self.domains[debtor])
+                .on_creditor_down(session.up, LostReason::LeaseExpired);
+            Driver::of(&self.domains[creditor]).on_debtor_down(session.down);
             self.expired.insert(node);
         }
     }
@@ -211,26 +217,28 @@ impl World {
     fn end_session(&self) {
         if let Some(session) = &self.sessions[1] {
             self.network.mail.cut(session.up, session.down);
-            self.domains[RELAY].on_creditor_down(session.up, LostReason::SessionEnded);
+            Driver::of(&self.domains[RELAY]).on_creditor_down(session.up, LostReason::SessionEnded);
         }
     }
 
     /// Replaces the relay with a successor while messages are in flight.
     fn hand_over(&mut self) {
-        let saved = self.domains[RELAY].save().expect("no claim is pending");
+        let saved = Driver::of(&self.domains[RELAY])
+            .save()
+            .expect("no claim is pending");
         let relay = self.new_domain(RELAY);
         for (member, session) in self.view.members().iter().zip(&mut self.sessions) {
             if let Some(session) = session
                 && let Some(deadline) = session.lease.deadline()
             {
                 session.lease = Arc::new(LeaseDeadline::until(deadline));
-                relay.on_root_up(member.id(), session.up, Arc::clone(&session.lease));
+                Driver::of(&relay).on_root_up(member.id(), session.up, Arc::clone(&session.lease));
             }
         }
         let debtors = || self.sessions[RELAY..].iter().flatten();
-        debtors().for_each(|session| relay.on_debtor_unresponsive(session.down));
-        assert!(relay.load(&saved));
-        debtors().for_each(|session| relay.on_debtor_heard(session.down));
+        debtors().for_each(|session| Driver::of(&relay).on_debtor_unresponsive(session.down));
+        assert!(Driver::of(&relay).load(&saved));
+        debtors().for_each(|session| Driver::of(&relay).on_debtor_heard(session.down));
         self.domains[RELAY] = relay;
     }
 
@@ -311,11 +319,11 @@ impl World {
             }
         }
         for domain in &self.domains {
-            domain.on_deadline(self.network.now());
+            Driver::of(domain).on_deadline(self.network.now());
         }
         if number.is_multiple_of(3) {
-            self.domains[RELAY].review_leases();
-            self.domains[RELAY].sweep();
+            Driver::of(&self.domains[RELAY]).review_leases();
+            Driver::of(&self.domains[RELAY]).sweep();
         }
         for _ in 0..self.random.u32(1..4) {
             for peer in self.network.mail.busy() {
@@ -323,7 +331,9 @@ impl World {
                 if !(self.is_cut && self.sessions[1].as_ref().is_some_and(is_to_second))
                     && let Some((to, from, item)) = self.network.mail.next_message(peer)
                 {
-                    self.domains[to].deliver(from, item).expect("no violation");
+                    Driver::of(&self.domains[to])
+                        .deliver(from, item)
+                        .expect("no violation");
                 }
             }
             self.poll();

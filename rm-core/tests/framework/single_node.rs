@@ -8,6 +8,7 @@ use std::task::{Context, Waker};
 
 use rm_core::credit::Classes;
 use rm_core::credit::Opaque;
+use rm_core::driver::Driver;
 use rm_core::fake::FakeHost;
 use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, ResourceKey, Stamp, Version};
 use rm_core::item::Item;
@@ -87,7 +88,7 @@ pub(crate) fn want(level: RwCredit) -> Item {
 /// Creates a debtor that has borrowed the whole lock until its lease expires.
 pub(crate) fn debtor() -> (Domain, Arc<FakeHost>) {
     let (domain, fake_host) = domain(Role::Debtor);
-    domain.on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(LEASE)));
+    Driver::of(&domain).on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(LEASE)));
     lend_all(&domain);
     (domain, fake_host)
 }
@@ -106,7 +107,7 @@ pub(crate) fn lend_all(domain: &Domain) {
         value: None,
         classes: Classes::NONE,
     });
-    let delivered = domain.deliver(CREDITOR, item(grant));
+    let delivered = Driver::of(domain).deliver(CREDITOR, item(grant));
     delivered.expect("no protocol violation");
 }
 

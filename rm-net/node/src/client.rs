@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::inspect::{Answer, Query};
 use rm_core::runtime::{Domain, Totals};
 use tokio::sync::watch;
@@ -295,7 +296,7 @@ impl Client {
             .process()
             .confine(self.ask(sessions, query));
         let answer = asked.await.unwrap_or(Err(InspectError::Inherited));
-        self.domain.delay_at_exit(answer).await
+        Driver::of(&self.domain).delay_at_exit(answer).await
     }
 
     async fn ask(&self, sessions: &ClientSessions, query: Query) -> Result<Answer, InspectError> {

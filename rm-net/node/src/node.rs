@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rm_core::access::Rules;
+use rm_core::driver::Driver;
 use rm_core::runtime::{Domain, Scope, ShutdownReport, Totals};
 use rm_core::wait_histogram::Waits;
 use tokio::sync::watch;
@@ -322,7 +323,7 @@ impl Node {
         if self.phase.is_some() {
             // Return the values first, because the domain cannot return anything after it shuts
             // down.
-            self.domain.return_values();
+            Driver::of(&self.domain).return_values();
             self.context.stopping.cancel();
         }
         let loans = self.totals().loans;
@@ -433,7 +434,7 @@ impl Node {
         });
 
         // Return the values first, because the domain cannot return anything after it shuts down.
-        self.domain.return_values();
+        Driver::of(&self.domain).return_values();
 
         // Resign before stopping the tasks, which would discard the last member's ledgers.
         let executor = &self.context.executor;

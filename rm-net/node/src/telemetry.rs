@@ -38,6 +38,7 @@ use metrics::{
     Level, Metadata, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge,
     with_recorder,
 };
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::runtime::{Domain, Observer, Outcome, Subject, Totals};
 use rm_process::Unpoisoned as _;
@@ -131,7 +132,7 @@ pub(crate) fn publish(parts: &[NodePart<'_>]) {
             counter!(names::CACHED_TOTAL.name, TYPE => name).increment(new);
             add_gauges(all.entry(name).or_default(), &totals);
         }
-        count(&mut told, &part.domain.sums(), part.jeopardies);
+        count(&mut told, &Driver::of(part.domain).sums(), part.jeopardies);
     }
     for (name, totals) in all {
         set_gauges(name, &totals);

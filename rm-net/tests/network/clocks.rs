@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::id::Stamp;
 use rm_core::message::Message;
-use rm_net::clock::stamp_now;
+use rm_node::clock::stamp_now;
 use rm_protocol::session::packet::Body;
 use rm_test_support::net::{Cluster, Raw, all, connect, item, until, want, welcome};
 use tokio::net::TcpListener;
@@ -98,5 +99,5 @@ async fn largest_timestamp_of_a_client_does_not_stop_the_service_time() {
     raw.items(1, vec![item(b"x", want(1, all()))]).await;
     raw.hear_item("the grant", |_| Some(())).await;
     let domain = cluster.server.domain();
-    assert!(domain.current_stamp() < domain.current_stamp());
+    assert!(Driver::of(domain).current_stamp() < Driver::of(domain).current_stamp());
 }

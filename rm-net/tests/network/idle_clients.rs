@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_net::Client;
 use rm_test_support::net::{Cluster, TIMEOUT, long_cache, until};
 
@@ -50,11 +51,11 @@ mod timed {
         drop(fill_cache(&caching).await);
         let idle = cluster.client("idle").await;
         until("the lease is idle", || {
-            idle.domain().valid_for() > Some(lease)
+            Driver::of(idle.domain()).valid_for() > Some(lease)
         })
         .await;
-        assert!(caching.domain().valid_for() < Some(lease));
+        assert!(Driver::of(caching.domain()).valid_for() < Some(lease));
         let _guard = idle.rw_lock("x").write_owned().await.expect("granted");
-        assert!(idle.domain().valid_for() < Some(lease));
+        assert!(Driver::of(idle.domain()).valid_for() < Some(lease));
     }
 }

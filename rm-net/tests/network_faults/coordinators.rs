@@ -8,12 +8,12 @@ use std::time::Duration;
 use rm_core::lease::{LEASE_DEFAULT, LeaseTerms};
 use rm_core::time::Time;
 use rm_core::view::{MemberState, View};
-use rm_net::clock::BootClock;
 use rm_net::etcd::{
     CoordinatorError, Departure, EtcdConfig, EtcdCoordinator, EtcdHandle, EtcdTls, NodeRecord,
     State,
 };
 use rm_net::testing::Etcd;
+use rm_node::clock::BootClock;
 use rm_test_support::net::TIMEOUT;
 use rm_test_support::pki::{CertificateAuthority, Good, Pki};
 use rm_test_support::proxy::{Cable, Proxy};

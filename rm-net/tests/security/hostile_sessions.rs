@@ -1,6 +1,7 @@
 //! Tests of untrusted peers that impersonate other clients or try to exceed their share of a
 //! server.
 
+use rm_core::driver::Driver;
 use rm_core::id::ResourceKey;
 use rm_core::item::Item;
 use rm_core::message::{Message, Refusal};
@@ -85,10 +86,8 @@ async fn one_session_cannot_create_unlimited_resources() {
     // Other clients can still create resources.
     let other = cluster.client("other").await;
     drop(other.rw_lock("another").write().await.expect("granted"));
-    let known = cluster
-        .server
-        .domain()
-        .debtors(RW, &ResourceKey::new(b"name/1").unwrap());
+    let known =
+        Driver::of(cluster.server.domain()).debtors(RW, &ResourceKey::new(b"name/1").unwrap());
     assert_eq!(known.len(), 1);
     other.close().await;
 }

@@ -8,19 +8,20 @@ use std::time::Duration;
 use rm_core::command::{Action, Command, Force, Outcome};
 use rm_core::credit::Classes;
 use rm_core::credit::Opaque;
+use rm_core::driver::Driver;
 use rm_core::id::{LoanId, Stamp, TypeId, Version};
 use rm_core::inspect::{Answer, Query};
 use rm_core::item::Item;
 use rm_core::message::{Message, Refusal};
 use rm_core::value::{Value, ValueState};
 use rm_net::Operator;
-use rm_net::clock::stamp_now;
-use rm_net::frame::{FIRST_FRAME_BYTES_MAX, FRAME_BYTES_MAX};
+use rm_node::clock::stamp_now;
 use rm_protocol::session::packet::{Body, RefuseCode};
 use rm_test_support::net::{
     Cluster, POLL_INTERVAL, TIMEOUT, all, credit, give_back, hello, item, order, undisturbed,
     until, want, within,
 };
+use rm_wire::frame::{FIRST_FRAME_BYTES_MAX, FRAME_BYTES_MAX};
 use tokio::io::AsyncWriteExt as _;
 
 /// An unregistered resource type.
@@ -169,7 +170,7 @@ mod before_hello {
             let (code, text) = raw.refusal().await;
             assert_eq!(code, RefuseCode::Stamp);
             assert!(text.contains("clocks"), "{text}");
-            let highest = cluster.server.domain().stamps().highest();
+            let highest = Driver::of(cluster.server.domain()).stamps().highest();
             assert!(highest.0 < stamp_now().as_nanos() + week / 100);
         })
         .await;

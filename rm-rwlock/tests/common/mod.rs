@@ -11,6 +11,7 @@ use std::task::Wake;
 
 use rm_core::credit::Classes;
 use rm_core::credit::Opaque;
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
 use rm_core::id::{
@@ -81,7 +82,7 @@ impl World {
     /// Advances the clock and fires any expired deadlines.
     pub(crate) fn sleep(&self, nanos: u64) {
         self.fake_host.clock.advance(Duration::from_nanos(nanos));
-        self.domain.on_deadline(self.fake_host.now());
+        Driver::of(&self.domain).on_deadline(self.fake_host.now());
     }
 
     /// Starts a new leased session with the creditor.
@@ -89,15 +90,14 @@ impl World {
         self.sessions += 1;
         let until = Time::from_nanos(self.fake_host.now().as_nanos() + LEASE);
         let trust = Arc::new(LeaseDeadline::until(until));
-        self.domain
-            .on_creditor_up(PeerId(self.sessions.into()), trust);
+        Driver::of(&self.domain).on_creditor_up(PeerId(self.sessions.into()), trust);
     }
 
     /// Lets the lease expire, which ends the session.
     pub(crate) fn end_session(&self) {
         self.sleep(LEASE);
         let peer = PeerId(self.sessions.into());
-        self.domain.on_creditor_down(peer, LostReason::LeaseExpired);
+        Driver::of(&self.domain).on_creditor_down(peer, LostReason::LeaseExpired);
     }
 
     /// Simulates a message from the creditor that grants all the credit of the lock `name`.
@@ -142,7 +142,7 @@ impl World {
                 classes: Classes::NONE,
             }),
         };
-        self.domain
+        Driver::of(&self.domain)
             .deliver(PeerId(self.sessions.into()), item)
             .expect("the grant is valid");
     }

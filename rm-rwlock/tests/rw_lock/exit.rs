@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Wake;
 
+use rm_core::driver::Driver;
 use rm_core::runtime::Scope;
 use rm_core::sync::thread_number;
 use rm_rwlock::AcquireError;
@@ -34,11 +35,7 @@ impl Task {
 }
 
 fn exit_on_this_thread(world: &World) {
-    drop(
-        world
-            .domain
-            .shut_down_at_exit(thread_number(), Duration::ZERO),
-    );
+    drop(Driver::of(&world.domain).shut_down_at_exit(thread_number(), Duration::ZERO));
 }
 
 fn exit_on_another_thread(world: &World) {
@@ -58,7 +55,7 @@ fn waiting_request_is_woken_and_fails_only_after_the_delay() {
     assert!(!task.is_woken());
     assert!(request.is_pending());
 
-    world.domain.end_exit_delay();
+    Driver::of(&world.domain).end_exit_delay();
     assert!(task.is_woken());
     assert_eq!(request.ready().err(), Some(AcquireError::ShuttingDown));
 }
@@ -73,7 +70,7 @@ fn new_request_is_woken_and_fails_only_after_the_delay() {
     let mut request = step_of(lock.try_write(), waker);
     assert!(request.is_pending() && !task.is_woken());
 
-    world.domain.end_exit_delay();
+    Driver::of(&world.domain).end_exit_delay();
     assert!(task.is_woken());
     assert_eq!(request.ready().err(), Some(AcquireError::ShuttingDown));
 }
@@ -94,7 +91,7 @@ fn waiting_upgrade_fails_only_after_the_delay() {
     exit_on_another_thread(&world);
     assert!(upgrade.is_pending());
 
-    world.domain.end_exit_delay();
+    Driver::of(&world.domain).end_exit_delay();
     assert!(upgrade.ready().is_err());
 }
 
@@ -110,7 +107,7 @@ fn holder_is_notified_only_after_the_delay() {
     exit_on_another_thread(&world);
     assert!(!task.is_woken() && wanted.is_pending());
 
-    world.domain.end_exit_delay();
+    Driver::of(&world.domain).end_exit_delay();
     assert!(task.is_woken() && wanted.ready().is_ok());
 }
 

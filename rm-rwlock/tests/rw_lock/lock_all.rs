@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::id::{BadName, ResourceKey};
 use rm_core::resource::ResourceType as _;
@@ -302,9 +303,7 @@ fn prefetch_is_not_shown_as_a_waiter() {
 
     let entries = [b"a", b"b"].map(|name| {
         let key = ResourceKey::new(name).expect("a name");
-        let shown = world
-            .domain
-            .show(RwLockType::ID, &key, &|_| Default::default());
+        let shown = Driver::of(&world.domain).show(RwLockType::ID, &key, &|_| Default::default());
         let (view, _) = shown.expect("the resource exists");
         (view.entries.len(), view.omitted)
     });

@@ -6,6 +6,7 @@
 mod convert;
 mod guard;
 
+use rm_core::driver::Driver;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::modes::ModeOf;
 use rm_core::resource::ResourceType;
@@ -271,7 +272,7 @@ impl<T: ResourceType> Lock<T> {
     /// Like [`new`](Self::new), for a type whose ID is known only at run time.
     pub fn of_type(domain: &Domain, id: TypeId, key: &ResourceKey) -> Self {
         Self {
-            resource: domain.resource_of(id, key).map_err(Box::new),
+            resource: Driver::of(domain).resource_of(id, key).map_err(Box::new),
         }
     }
 

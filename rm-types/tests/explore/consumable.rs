@@ -1,6 +1,7 @@
 //! Tests of a custom consumable type, as in docs/tutorial/resource-type.md.
 
 use rm_core::credit::Credit as _;
+use rm_core::driver::Driver;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::{Lending, ResourceType};
 use rm_core::testing::verify::Specification;
@@ -54,7 +55,7 @@ fn deployed_capital_must_suffice_for_real_epochs() {
 fn successor_with_a_separate_capital_grants_other_numbers() {
     let [old, new] = [Ids::range(0, 1 << 48), Ids::range(1 << 48, 1 << 56)].map(|capital| {
         let domain = domain().with_type(Inodes(capital));
-        domain.on_epoch(3_700_000);
+        Driver::of(&domain).on_epoch(3_700_000);
         let inodes = Lock::<Inodes>::new(&domain, "fs");
         block_on(inodes.try_acquire(Count(100)))
             .expect("granted")

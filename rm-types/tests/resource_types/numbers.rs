@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use rm_core::driver::Driver;
 use rm_core::runtime::Domain;
 use rm_types::doc::{block_on, domain};
 use rm_types::id_range::TAKE_MAX;
@@ -29,10 +30,10 @@ fn identifiers_are_unique_across_handles() {
 fn identifiers_are_unique_across_epochs_and_sweeps() {
     let domain = domain();
     let before = take(&domain, 10);
-    domain.sweep();
-    domain.on_epoch(2);
+    Driver::of(&domain).sweep();
+    Driver::of(&domain).on_epoch(2);
     let after = take(&domain, 10);
-    domain.on_epoch(3);
+    Driver::of(&domain).on_epoch(3);
     let later = take(&domain, 10);
     let all: BTreeSet<_> = [before, after, later].concat().into_iter().collect();
     assert_eq!(all.len(), 30);
@@ -88,8 +89,8 @@ fn sequence_increases_across_handles_and_epochs() {
         assert!(next > last, "{next} after {last}");
         last = next;
         if round % 10 == 0 {
-            domain.on_epoch(round);
-            domain.sweep();
+            Driver::of(&domain).on_epoch(round);
+            Driver::of(&domain).sweep();
         }
     }
     assert!(one.try_next_cached().is_some_and(|next| next > last));

@@ -22,7 +22,7 @@ use std::path::Path;
 use std::str::FromStr;
 use std::sync::Mutex;
 
-use rm_net::clock::BootClock;
+use rm_node::clock::BootClock;
 
 /// A reading of the lease clock, in nanoseconds.
 pub(crate) type Nanos = u64;

@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 
+use rm_core::driver::Driver;
 use rm_core::runtime::AcquireError;
 use rm_tests::star::{Asking, Star};
 
@@ -121,8 +122,8 @@ fn cinder_c12_nothing_is_left_of_a_lock_after_its_users_are_gone() {
     drop(nodes.ask(nodes.lock(1, "snapshot/S").write_owned()).guard());
     nodes.disconnect(1);
     for node in [0, 1] {
-        nodes.domain(node).sweep();
-        nodes.domain(node).sweep();
+        Driver::of(nodes.domain(node)).sweep();
+        Driver::of(nodes.domain(node)).sweep();
         assert_eq!(nodes.domain(node).totals().resources, 0);
     }
 }

@@ -4,6 +4,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::id::{BadName, ResourceKey};
 use rm_core::runtime::{AcquireError, Handle};
 use rm_rwlock::{RwLock, RwLockType};
@@ -26,8 +27,8 @@ fn a3_a4_a_resource_is_created_when_named_and_evicted_when_unused() {
     assert_eq!(nodes.domain(0).totals().resources, 1);
     drop((lock, same));
     // The first sweep marks the resource as unused, and the second evicts it.
-    nodes.domain(0).sweep();
-    nodes.domain(0).sweep();
+    Driver::of(nodes.domain(0)).sweep();
+    Driver::of(nodes.domain(0)).sweep();
     assert_eq!(nodes.domain(0).totals().resources, 0);
 }
 

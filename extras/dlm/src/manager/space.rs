@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
+use rm_core::driver::Driver;
 use rm_core::runtime::{Domain, LockTransaction};
 use rm_process::Unpoisoned as _;
 use thiserror::Error;
@@ -83,7 +84,7 @@ impl ManagerHost {
         exact_within: Duration,
         exact: impl FnOnce() -> Option<Duration>,
     ) -> Option<Duration> {
-        match self.domain.valid_for() {
+        match Driver::of(&self.domain).valid_for() {
             Some(bound) if bound <= exact_within => exact(),
             bound => bound,
         }
@@ -158,7 +159,7 @@ impl Manager {
         sleep: Sleep,
     ) -> Self {
         // Persistent locks protect work that continues after their owner has exited.
-        domain.outlive_process();
+        Driver::of(&domain).outlive_process();
         Self {
             node: Arc::new(ManagerHost {
                 domain,

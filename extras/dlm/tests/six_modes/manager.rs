@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::runtime::Domain;
 use rm_core::time::Time;
 use rm_dlm::doc::domain;
@@ -34,7 +35,7 @@ async fn space(manager: &Manager) -> Lockspace {
 /// Fires the timers that are due at 200 ms. The test domain's clock does not advance by itself.
 async fn let_time_pass(domain: &Domain) {
     settle().await;
-    domain.on_deadline(Time::ZERO.after(Duration::from_millis(200)));
+    Driver::of(domain).on_deadline(Time::ZERO.after(Duration::from_millis(200)));
 }
 
 /// Joins a lockspace that may have other members. A join checks for members by requesting an

@@ -5,6 +5,7 @@ use core::future::poll_fn;
 use core::task::{Context, Poll, ready};
 use core::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{EntryKind, ResourceView};
 use rm_core::monitor::{Monitor, Operation, RequestEnd};
@@ -168,8 +169,8 @@ impl Execution {
             .zip(nodes.iter())
             .filter(|&(node, _)| self.can_reach_server(node));
         let no_names = |_| (String::new(), rm_core::id::NodeId::default());
-        let views =
-            running.filter_map(|(_, client)| client.domain().show(type_id, lock, &no_names));
+        let views = running
+            .filter_map(|(_, client)| Driver::of(client.domain()).show(type_id, lock, &no_names));
 
         let mut all = views.map(|(view, _)| view).reduce(|mut all, mut view| {
             all.entries.append(&mut view.entries);

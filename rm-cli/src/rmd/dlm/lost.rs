@@ -14,6 +14,7 @@ use std::process::{Child, Command};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::runtime::Domain;
 use rm_dlm::manager::{Lockspace, Session};
 use rm_process::Unpoisoned as _;
@@ -44,7 +45,7 @@ impl LeaseLength {
 
     /// Returns an estimate of the lease duration: the longest remaining lease time seen so far.
     fn get(&self) -> Duration {
-        let left = self.domain.valid_for().unwrap_or_default();
+        let left = Driver::of(&self.domain).valid_for().unwrap_or_default();
         let mut longest = self.longest.lock().unpoisoned();
         *longest = left.max(*longest);
         *longest

@@ -2,8 +2,8 @@
 //!
 //! When a member dies, its ledgers are lost. The members that take over would have to withhold all
 //! of its resources until every lease has expired. Each member therefore sends the others a list of
-//! the processes that may have credit from it ([`own_list`](super::own_list)). Each entry has a
-//! [summary](super::summary) of the resource names. A successor withholds only the names of the
+//! the processes that may have credit from it ([`OwnList`](crate::driver::OwnList)). Each entry has
+//! a [summary](super::summary) of the resource names. A successor withholds only the names of the
 //! processes that have not claimed their loans yet.
 //!
 //! # Invariants

@@ -4,7 +4,7 @@
 //! roots. Before its first loan, a root takes two steps:
 //!
 //! 1. It announces the semaphore. Every member records it, and answers with the siblings that it
-//!    knows. The answers of a majority usually [suffice](announcing).
+//!    knows. The answers of a majority usually suffice (`announcing.rs`).
 //! 2. It asks the root of each such sibling, called a *rival*, to close that rival. The root agrees
 //!    only if it knows that nothing is lent. It is never skipped.
 //!

@@ -10,8 +10,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::Domain;
 use super::batches::{BatchJob, BatchProgress};
+use super::{Domain, Driver};
 use crate::access::{Access, Allowance, Forbidden};
 use crate::credit::Classes;
 use crate::error::PeerMisbehaved;
@@ -222,7 +222,7 @@ impl BatchJob for Enforcing {
     }
 }
 
-impl Domain {
+impl Driver<'_> {
     /// Applies changed access rules ([`Host::allowance`](crate::runtime::Host::allowance)) to every
     /// resource, in batches.
     ///
@@ -231,8 +231,7 @@ impl Domain {
     ///
     /// A debtor that does not respond keeps its loan. Call [`beyond_rules`](Self::beyond_rules)
     /// later to find such debtors.
-    #[doc(hidden)]
-    pub fn enforce(&self) {
+    pub fn enforce(self) {
         let remaining = NotEnforced {
             shards: self.shards(),
             postponed: VecDeque::new(),
@@ -242,9 +241,8 @@ impl Domain {
 
     /// Returns the debtors that have more credit than the rules allow, because they have not
     /// returned what [`enforce`](Self::enforce) revoked. Visits every resource.
-    #[doc(hidden)]
     #[must_use]
-    pub fn beyond_rules(&self) -> BTreeSet<PeerId> {
+    pub fn beyond_rules(self) -> BTreeSet<PeerId> {
         let mut found = BTreeSet::new();
         self.each(|table| table.note_beyond_rules(&mut found));
         found

@@ -11,7 +11,7 @@
 use core::time::Duration;
 use std::sync::{Arc, Weak};
 
-use super::{Domain, WeakDomain};
+use super::{Domain, Driver, WeakDomain};
 use crate::id::TypeId;
 use crate::runtime::context::DomainContext;
 use crate::runtime::context::timers::Due;
@@ -44,7 +44,7 @@ pub(super) struct ByShard<F> {
 
 impl<F: Fn(&dyn AnyTable, usize) -> usize + Send + Sync> ByShard<F> {
     pub(in crate::runtime) fn new(domain: &Domain, visit: F) -> Self {
-        let remaining = Mutex::new(domain.shards());
+        let remaining = Mutex::new(Driver::of(domain).shards());
         Self { visit, remaining }
     }
 }
@@ -72,16 +72,6 @@ struct Scheduled {
 }
 
 impl Domain {
-    /// Returns all shards of all types.
-    pub fn shards(&self) -> Vec<(TypeId, usize)> {
-        let mut all = Vec::new();
-        for type_id in self.type_ids() {
-            let shards = self.table(type_id).map_or(0, |table| table.shards());
-            all.extend((0..shards).map(|shard| (type_id, shard)));
-        }
-        all
-    }
-
     /// Runs the first batch of a job immediately and schedules the rest on the timer.
     pub(super) fn run_job(&self, job: Arc<dyn BatchJob>) {
         if job.next_batch(self) == BatchProgress::More {
@@ -106,6 +96,18 @@ impl Domain {
         let context = self.context();
         self.jobs().add(Arc::clone(&scheduled) as Arc<dyn Due>);
         scheduled.arm(pause, context);
+    }
+}
+
+impl Driver<'_> {
+    /// Returns all shards of all types.
+    pub fn shards(self) -> Vec<(TypeId, usize)> {
+        let mut all = Vec::new();
+        for type_id in self.type_ids() {
+            let shards = self.table(type_id).map_or(0, |table| table.shards());
+            all.extend((0..shards).map(|shard| (type_id, shard)));
+        }
+        all
     }
 }
 

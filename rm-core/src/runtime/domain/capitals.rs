@@ -11,7 +11,7 @@
 //! the resource's capital if it differs from that default. It always does so for a custom type,
 //! because a hello has room only for some capitals, and a resumed session may predate the type.
 
-use super::Domain;
+use super::{Domain, Driver};
 use crate::id::PeerId;
 use crate::item::{CAPITAL_BYTES_MAX, CAPITALS_MAX, Capital, Item, StatedCapital};
 use crate::message::Message;
@@ -26,61 +26,6 @@ const ANNOUNCED_BYTES_MAX: usize = 2_800;
 const CAPITAL_OVERHEAD: usize = 10;
 
 impl Domain {
-    /// Returns the default capitals to announce to a creditor.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn capitals(&self) -> Vec<Capital> {
-        let key = any_resource();
-        let default_capital = |type_id| {
-            let amount = self.table(type_id)?.capital_of(&key);
-            (amount.0.len() <= CAPITAL_BYTES_MAX).then_some(Capital { type_id, amount })
-        };
-
-        let mut bytes = 0;
-        let fits = |capital: &Capital| {
-            bytes += CAPITAL_OVERHEAD + capital.amount.0.len();
-            bytes <= ANNOUNCED_BYTES_MAX
-        };
-
-        let capitals = self.type_ids().filter_map(default_capital);
-        capitals.take_while(fits).take(CAPITALS_MAX).collect()
-    }
-
-    /// Describes this node's resource types.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn describe_types(&self) -> Vec<TypeDescription> {
-        let describe = |id| {
-            let table = self.table(id)?;
-            Some(TypeDescription {
-                id,
-                name: table.type_name().into(),
-                capital_digest: table.capital_of(&any_resource()).digest(),
-                table: table.modes(),
-            })
-        };
-
-        let types = self.type_ids().filter_map(describe);
-        types.take(TYPES_MAX).collect()
-    }
-
-    /// Checks that a debtor defines the same total credit for each resource type as this node does,
-    /// and records any mismatch. Call this before delivering the debtor's first message.
-    #[doc(hidden)]
-    pub fn compare_capitals(&self, debtor: PeerId, capitals: &[Capital]) {
-        if capitals.is_empty() {
-            return;
-        }
-
-        let key = any_resource();
-        let differs = |capital: &&Capital| {
-            let table = self.table(capital.type_id);
-            table.is_some_and(|table| table.capital_of(&key) != capital.amount)
-        };
-        let mismatched = capitals.iter().filter(differs).cloned().collect();
-        self.context().announced_capitals.add(debtor, mismatched);
-    }
-
     /// Returns `true` if `item` is a request or claim from a debtor that disagrees with this node
     /// about the resource's total credit.
     pub(super) fn has_capital_mismatch(
@@ -108,5 +53,59 @@ impl Domain {
                     && announced.has(from)
             }
         }
+    }
+}
+
+impl Driver<'_> {
+    /// Returns the default capitals to announce to a creditor.
+    #[must_use]
+    pub fn capitals(self) -> Vec<Capital> {
+        let key = any_resource();
+        let default_capital = |type_id| {
+            let amount = self.table(type_id)?.capital_of(&key);
+            (amount.0.len() <= CAPITAL_BYTES_MAX).then_some(Capital { type_id, amount })
+        };
+
+        let mut bytes = 0;
+        let fits = |capital: &Capital| {
+            bytes += CAPITAL_OVERHEAD + capital.amount.0.len();
+            bytes <= ANNOUNCED_BYTES_MAX
+        };
+
+        let capitals = self.type_ids().filter_map(default_capital);
+        capitals.take_while(fits).take(CAPITALS_MAX).collect()
+    }
+
+    /// Describes this node's resource types.
+    #[must_use]
+    pub fn describe_types(self) -> Vec<TypeDescription> {
+        let describe = |id| {
+            let table = self.table(id)?;
+            Some(TypeDescription {
+                id,
+                name: table.type_name().into(),
+                capital_digest: table.capital_of(&any_resource()).digest(),
+                table: table.modes(),
+            })
+        };
+
+        let types = self.type_ids().filter_map(describe);
+        types.take(TYPES_MAX).collect()
+    }
+
+    /// Checks that a debtor defines the same total credit for each resource type as this node does,
+    /// and records any mismatch. Call this before delivering the debtor's first message.
+    pub fn compare_capitals(self, debtor: PeerId, capitals: &[Capital]) {
+        if capitals.is_empty() {
+            return;
+        }
+
+        let key = any_resource();
+        let differs = |capital: &&Capital| {
+            let table = self.table(capital.type_id);
+            table.is_some_and(|table| table.capital_of(&key) != capital.amount)
+        };
+        let mismatched = capitals.iter().filter(differs).cloned().collect();
+        self.context().announced_capitals.add(debtor, mismatched);
     }
 }

@@ -11,7 +11,7 @@
 
 use core::task::{Context, Poll};
 
-use super::Domain;
+use super::Driver;
 use crate::resource::ResourceType;
 use crate::runtime::context::DomainContext;
 use crate::runtime::resource::Resource;
@@ -73,15 +73,14 @@ impl<T: ResourceType> Resource<T> {
     }
 }
 
-impl Domain {
+impl Driver<'_> {
     /// Asserts that a request may block the current thread, like [`Resource::assert_may_block`].
     ///
     /// # Panics
     ///
     /// Panics if the current thread runs tasks of an async runtime.
-    #[doc(hidden)]
     #[track_caller]
-    pub fn assert_may_block(&self) {
+    pub fn assert_may_block(self) {
         assert_may_block(self.context());
     }
 }

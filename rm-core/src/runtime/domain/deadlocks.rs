@@ -10,7 +10,7 @@
 use core::cell::Cell;
 use std::sync::Arc;
 
-use super::Domain;
+use super::{Domain, Driver};
 use crate::deadlock::follow;
 use crate::deadlock::follow::{NodeView, Older, ProbeBlockers, TransactionSnapshot, Wait};
 use crate::deadlock::{Cycle, Link, Probe};
@@ -31,12 +31,6 @@ impl Domain {
     #[must_use]
     pub fn lock_transaction(&self) -> LockTransaction {
         LockTransaction::new(self.context())
-    }
-
-    /// Handles a deadlock probe received from the peer `from`.
-    #[doc(hidden)]
-    pub fn on_probe(&self, from: PeerId, probe: Probe) {
-        self.handle_probe(&LocalView::new(self), Some(from), probe);
     }
 
     /// Sends deadlock probes for the requests whose probe timer has expired.
@@ -115,6 +109,13 @@ impl Domain {
             self.context().tally.count_victim();
             shielded(|| trace::on_deadlock(type_name(victim.type_id), victim, &cycle));
         }
+    }
+}
+
+impl Driver<'_> {
+    /// Handles a deadlock probe received from the peer `from`.
+    pub fn on_probe(self, from: PeerId, probe: Probe) {
+        self.handle_probe(&LocalView::new(self.0), Some(from), probe);
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::Domain;
+use super::Driver;
 use super::batches::ByShard;
 use crate::credit::{Credit, Opaque};
 use crate::handover::history::{History, MissingLedger, RootStatus};
@@ -36,48 +36,48 @@ use crate::sync::{Mutex, Ordering};
 use crate::time::Time;
 use crate::value::Value;
 
-impl Domain {
+impl<'a> Driver<'a> {
     /// Approximate number of resources that a job processes per batch.
-    pub fn batch(&self) -> usize {
+    pub fn batch(self) -> usize {
         self.context().batch
     }
 
     /// Returns the clocks and send queues of the node.
-    pub fn host(&self) -> &dyn Host {
-        &*self.context().host
+    pub fn host(self) -> &'a dyn Host {
+        &*self.0.context().host
     }
 
     /// Sends the messages that are queued for `peers`.
-    pub fn flush(&self, peers: impl IntoIterator<Item = PeerId>) {
+    pub fn flush(self, peers: impl IntoIterator<Item = PeerId>) {
         peers.into_iter().for_each(|peer| self.host().flush(peer));
     }
 
     /// Returns this member's borrower list. From now on, the domain records each loan in the list
     /// before it sends the loan to the debtor.
-    pub fn list_borrowers(&self) -> Arc<Mutex<OwnList>> {
+    pub fn list_borrowers(self) -> Arc<Mutex<OwnList>> {
         Arc::clone(self.context().own_list.get_or_init(Arc::default))
     }
 
     /// Calls `f` with the decisions about the limits of semaphores.
-    pub fn with_limits<R>(&self, f: impl FnOnce(&mut Limits) -> R) -> R {
+    pub fn with_limits<R>(self, f: impl FnOnce(&mut Limits) -> R) -> R {
         self.context().with_limits(f)
     }
 
     /// Answers another member's request to close a semaphore.
-    pub fn on_close_request(&self, request: &CloseRequest) -> Verdict {
+    pub fn on_close_request(self, request: &CloseRequest) -> Verdict {
         let type_id = self.with_limits(|limits| limits.type_id());
         let table = type_id.and_then(|type_id| self.table(type_id));
         table.map_or(Verdict::Undecided, |table| table.on_close_request(request))
     }
 
     /// Carries out the decisions about limits without waiting for the timer.
-    pub fn run_due_limits(&self) {
+    pub fn run_due_limits(self) {
         self.each(|table| table.run_due_limits());
     }
 
     /// Returns the resources that `debtor` has borrowed or requested, or `None` if there are more
     /// than `limit`.
-    pub fn names_used_by(&self, debtor: PeerId, limit: usize) -> Option<Vec<ResourceKey>> {
+    pub fn names_used_by(self, debtor: PeerId, limit: usize) -> Option<Vec<ResourceKey>> {
         let mut keys = Vec::new();
         for (type_id, shard) in self.shards() {
             self.table(type_id)?.list_used(shard, debtor, &mut keys);
@@ -90,13 +90,13 @@ impl Domain {
 
     /// Stores the view history, which determines the resources for which this node is the root. The
     /// history applies to resources created from now on.
-    pub fn set_term(&self, term: &History) {
+    pub fn set_term(self, term: &History) {
         let term = Arc::new(term.clone());
         *self.context().term.lock() = Some(term);
     }
 
     /// Applies [`History::postpone`] to the stored history, which may lag behind the lender's.
-    pub fn postpone_unknown_loans(&self, now: Time, floor: Time) {
+    pub fn postpone_unknown_loans(self, now: Time, floor: Time) {
         if let Some(term) = &mut *self.context().term.lock() {
             Arc::make_mut(term).postpone(now, floor);
         }
@@ -105,7 +105,7 @@ impl Domain {
     /// Allows lending only before `until`. If `until` is later than `now`, resources that had
     /// stopped lending resume in batches. A resource that is used before its batch runs resumes at
     /// that point.
-    pub fn set_good_until(&self, now: Time, until: Time) {
+    pub fn set_good_until(self, now: Time, until: Time) {
         // Release pairs with the acquire in `is_suspended`.
         let good_until = &self.context().good_until;
         good_until.store(until.as_nanos(), Ordering::Release);
@@ -114,20 +114,19 @@ impl Domain {
         let has_waited = || self.context().has_suspended.swap(false, Ordering::AcqRel);
         if now < until && has_waited() {
             let resume = |table: &dyn AnyTable, shard| table.resume(shard);
-            self.run_job_soon(Arc::new(ByShard::new(self, resume)));
+            self.run_job_soon(Arc::new(ByShard::new(self.0, resume)));
         }
     }
 
     /// Resumes lending a resource whose name the host has [recorded](Host::record_name).
-    #[doc(hidden)]
-    pub fn resume(&self, type_id: TypeId, key: &ResourceKey) {
+    pub fn resume(self, type_id: TypeId, key: &ResourceKey) {
         if let Some(table) = self.table(type_id) {
             table.resume_one(key);
         }
     }
 
     /// Schedules a batch job that reclaims the loans of the pseudo debtors in `peers`.
-    pub fn on_debtors_down(&self, peers: Vec<PeerId>) {
+    pub fn on_debtors_down(self, peers: Vec<PeerId>) {
         if peers.is_empty() {
             return;
         }
@@ -136,20 +135,20 @@ impl Domain {
             let counts = peers.iter().map(|&peer| table.on_debtor_down(shard, peer));
             counts.sum()
         };
-        self.run_job_soon(Arc::new(ByShard::new(self, take_back)));
+        self.run_job_soon(Arc::new(ByShard::new(self.0, take_back)));
     }
 
     /// Schedules a batch job that reclaims the loans of `pseudo_debtor` that are outside `kept`.
-    pub fn reclaim_outside(&self, pseudo_debtor: PeerId, kept: NameSummary) {
+    pub fn reclaim_outside(self, pseudo_debtor: PeerId, kept: NameSummary) {
         let reclaim =
             move |table: &dyn AnyTable, shard| table.reclaim_outside(shard, pseudo_debtor, &kept);
-        self.run_job_soon(Arc::new(ByShard::new(self, reclaim)));
+        self.run_job_soon(Arc::new(ByShard::new(self.0, reclaim)));
     }
 
     /// Removes all resources that now belong to another root and passes their ledgers to `store`.
     /// Resources whose loans were still being recovered have no ledger and are simply dropped.
     pub fn give_up(
-        &self,
+        self,
         is_mine: &IsAssignedHere<'_>,
         freeze: &FreezeLoans<'_>,
         store: &mut StoreLedger<'_>,
@@ -161,7 +160,7 @@ impl Domain {
     /// debtors in `peers`. If the ledger is unreadable, records all of the resource's credit as
     /// lent to `unknown` and returns `false`.
     pub fn open(
-        &self,
+        self,
         type_id: TypeId,
         key: &ResourceKey,
         ledger: Ledger<Opaque>,
@@ -173,14 +172,17 @@ impl Domain {
     }
 
     /// Returns the types of the resources that were evicted while their value was possibly stale.
-    pub fn doubted_types(&self) -> impl Iterator<Item = TypeId> {
-        let has_doubts =
-            |&type_id: &TypeId| self.table(type_id).is_some_and(|table| table.has_doubts());
-        self.type_ids().filter(has_doubts)
+    pub fn doubted_types(self) -> impl Iterator<Item = TypeId> {
+        let has_doubts = move |&type_id: &TypeId| {
+            self.0
+                .table(type_id)
+                .is_some_and(|table| table.has_doubts())
+        };
+        self.0.type_ids().filter(has_doubts)
     }
 
     /// Returns the names of the lent resources of each type that has more than `limit` loans.
-    pub fn loans_above(&self, limit: u64) -> BTreeMap<TypeId, BTreeSet<ResourceKey>> {
+    pub fn loans_above(self, limit: u64) -> BTreeMap<TypeId, BTreeSet<ResourceKey>> {
         let names = |type_id| {
             let table = self.table(type_id)?;
             (table.totals().loans > limit).then(|| (type_id, table.lent_names()))
@@ -190,7 +192,7 @@ impl Domain {
 
     /// Returns the names of the resources that have no state worth keeping.
     #[cfg(feature = "testing")]
-    pub fn idle_resources<T: ResourceType>(&self) -> Vec<ResourceKey> {
+    pub fn idle_resources<T: ResourceType>(self) -> Vec<ResourceKey> {
         let table = self.table(T::ID);
         let Some(table) = table.and_then(|table| table.as_any().downcast_ref::<Table<T>>()) else {
             return Vec::new();
@@ -208,16 +210,15 @@ impl Domain {
     }
 
     /// Returns `true` if the type is registered.
-    #[doc(hidden)]
     #[must_use]
-    pub fn knows_type(&self, type_id: TypeId) -> bool {
+    pub fn knows_type(self, type_id: TypeId) -> bool {
         self.table(type_id).is_some()
     }
 
     /// Resumes lending for the resources in one shard whose previous root sent no ledger. The view
     /// history `term` determines their initial state. Returns the number of resources examined.
     pub fn open_recovering(
-        &self,
+        self,
         now: Time,
         term: &History,
         type_id: TypeId,

@@ -2,8 +2,9 @@
 //! and why.
 //!
 //! At the root, [`Domain::release`] either asks the debtors to return their loans or cancels the
-//! loans immediately. The caller can use [`Domain::lent`] to check which loans remain. Guards in
-//! the root's own process are not revoked. To release those, drop them or stop that process.
+//! loans immediately. The caller can use [`Driver::lent`](crate::driver::Driver::lent) to check
+//! which loans remain. Guards in the root's own process are not revoked. To release those, drop
+//! them or stop that process.
 //!
 //! On the holder's node, a revoked hold is lost with
 //! [`LostReason::Revoked`](crate::error::LostReason::Revoked), and [`Domain::release_reason`]
@@ -15,7 +16,7 @@
 
 use std::sync::Arc;
 
-use super::Domain;
+use super::{Domain, Driver};
 use crate::command::Force;
 use crate::id::{ResourceKey, TypeId};
 use crate::resource::ResourceType;
@@ -65,21 +66,6 @@ impl Domain {
         table.map_or_else(Lent::default, |table| table.force(key, force, reason))
     }
 
-    /// Gives up all borrowed credit, as if the creditors had revoked it for `reason`. A relay also
-    /// revokes the loans of its debtors.
-    #[doc(hidden)]
-    pub fn give_up_loans(&self, reason: &Arc<str>) {
-        self.each(|table| table.give_up_loans(reason));
-    }
-
-    /// Returns the current loans of a resource.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn lent(&self, type_id: TypeId, key: &ResourceKey) -> Lent {
-        let table = self.table(type_id);
-        table.map_or_else(Lent::default, |table| table.lent(key))
-    }
-
     /// Returns the reason that an operator gave for the latest forced release of this resource on
     /// this node.
     ///
@@ -92,5 +78,20 @@ impl Domain {
             return None;
         }
         self.context().reasons.of(type_id, key)
+    }
+}
+
+impl Driver<'_> {
+    /// Gives up all borrowed credit, as if the creditors had revoked it for `reason`. A relay also
+    /// revokes the loans of its debtors.
+    pub fn give_up_loans(self, reason: &Arc<str>) {
+        self.each(|table| table.give_up_loans(reason));
+    }
+
+    /// Returns the current loans of a resource.
+    #[must_use]
+    pub fn lent(self, type_id: TypeId, key: &ResourceKey) -> Lent {
+        let table = self.table(type_id);
+        table.map_or_else(Lent::default, |table| table.lent(key))
     }
 }

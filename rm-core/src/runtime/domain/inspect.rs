@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Domain;
+use super::{Domain, Driver};
 use crate::id::{NodeId, PeerId, ResourceKey, Stamp, Token, TypeId, cut_to};
 use crate::inspect::{
     Answer, ENTRIES_MAX, ENTRIES_RESERVED, Entry, EntryKind, HoldQuery, HoldState, LIST_MAX,
@@ -26,27 +26,6 @@ use crate::wait_histogram::Waits;
 const AMOUNT_BYTES_MAX: usize = 64;
 
 impl Domain {
-    /// Returns the approximate number of resources that are not stored compactly, without visiting
-    /// them.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn live_count(&self) -> u64 {
-        let mut count = 0;
-        self.each(|table| count += table.live_count());
-        count
-    }
-
-    /// Returns what this node knows about whether a hold is still live, and the debtors that must
-    /// also be asked.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn check_hold(&self, query: &HoldQuery) -> (HoldState, Vec<PeerId>) {
-        let table = self.table(query.type_id).filter(|_| !self.is_inherited());
-        table.map_or((HoldState::NotHeld, Vec::new()), |table| {
-            table.check_hold(&query.key, query.token)
-        })
-    }
-
     /// Answers a query from this node's state, including only the resources that `is_visible`
     /// accepts. Queries about the node as a whole return `Answer::Unknown` and must be handled by
     /// the node itself.
@@ -63,49 +42,6 @@ impl Domain {
         answer(self.tables(), self.context(), query, names, is_visible)
     }
 
-    /// Returns a consistent snapshot of one resource, and each debtor with the mode of its loan.
-    /// The debtors are in the same order as their entries in the snapshot. Returns `None` if the
-    /// resource is unknown.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn show(
-        &self,
-        type_id: TypeId,
-        key: &ResourceKey,
-        names: &PeerNames<'_>,
-    ) -> Option<(ResourceView, Vec<(PeerId, String)>)> {
-        let table = self.table(type_id)?;
-        table.show(key, names)
-    }
-
-    /// Returns the debtors that have borrowed credit from the resource.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn debtors(&self, type_id: TypeId, key: &ResourceKey) -> Vec<PeerId> {
-        let table = self.table(type_id);
-        table.map_or_else(Vec::new, |table| table.debtors(key))
-    }
-
-    /// Returns the peers whose requests wait for the resource, each once.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn waiters(&self, type_id: TypeId, key: &ResourceKey) -> BTreeSet<PeerId> {
-        let table = self.table(type_id);
-        table.map_or_else(BTreeSet::new, |table| table.waiters(key))
-    }
-
-    /// Returns the domain-wide counts of policy decisions, lost holds, claims and recalls, without
-    /// visiting any resource.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn sums(&self) -> Totals {
-        Totals {
-            // Relaxed: the counter is only for diagnostics.
-            unknown: self.context().unknown.load(Ordering::Relaxed),
-            ..self.context().tally.totals()
-        }
-    }
-
     /// Returns statistics on how long debtors have waited for this node's grants since startup,
     /// without visiting any resource.
     #[must_use]
@@ -116,7 +52,7 @@ impl Domain {
     /// Returns the totals over all resources.
     #[must_use]
     pub fn totals(&self) -> Totals {
-        let mut totals = self.sums();
+        let mut totals = Driver::of(self).sums();
         self.each(|table| totals.add(&table.totals()));
         totals
     }
@@ -142,6 +78,66 @@ impl Domain {
         tables
             .map(|table| (table.type_name(), table.totals()))
             .collect()
+    }
+}
+
+impl Driver<'_> {
+    /// Returns the approximate number of resources that are not stored compactly, without visiting
+    /// them.
+    #[must_use]
+    pub fn live_count(self) -> u64 {
+        let mut count = 0;
+        self.each(|table| count += table.live_count());
+        count
+    }
+
+    /// Returns what this node knows about whether a hold is still live, and the debtors that must
+    /// also be asked.
+    #[must_use]
+    pub fn check_hold(self, query: &HoldQuery) -> (HoldState, Vec<PeerId>) {
+        let table = self.table(query.type_id).filter(|_| !self.is_inherited());
+        table.map_or((HoldState::NotHeld, Vec::new()), |table| {
+            table.check_hold(&query.key, query.token)
+        })
+    }
+
+    /// Returns a consistent snapshot of one resource, and each debtor with the mode of its loan.
+    /// The debtors are in the same order as their entries in the snapshot. Returns `None` if the
+    /// resource is unknown.
+    #[must_use]
+    pub fn show(
+        self,
+        type_id: TypeId,
+        key: &ResourceKey,
+        names: &PeerNames<'_>,
+    ) -> Option<(ResourceView, Vec<(PeerId, String)>)> {
+        let table = self.table(type_id)?;
+        table.show(key, names)
+    }
+
+    /// Returns the debtors that have borrowed credit from the resource.
+    #[must_use]
+    pub fn debtors(self, type_id: TypeId, key: &ResourceKey) -> Vec<PeerId> {
+        let table = self.table(type_id);
+        table.map_or_else(Vec::new, |table| table.debtors(key))
+    }
+
+    /// Returns the peers whose requests wait for the resource, each once.
+    #[must_use]
+    pub fn waiters(self, type_id: TypeId, key: &ResourceKey) -> BTreeSet<PeerId> {
+        let table = self.table(type_id);
+        table.map_or_else(BTreeSet::new, |table| table.waiters(key))
+    }
+
+    /// Returns the domain-wide counts of policy decisions, lost holds, claims and recalls, without
+    /// visiting any resource.
+    #[must_use]
+    pub fn sums(self) -> Totals {
+        Totals {
+            // Relaxed: the counter is only for diagnostics.
+            unknown: self.context().unknown.load(Ordering::Relaxed),
+            ..self.context().tally.totals()
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Routes each message from a peer to the table for its resource type.
 
-use super::Domain;
+use super::Driver;
 use crate::error::{LostReason, PeerMisbehaved};
 use crate::id::PeerId;
 use crate::item::Item;
@@ -9,7 +9,7 @@ use crate::runtime::routing::mismatch;
 use crate::sync::Ordering;
 use crate::time::Time;
 
-impl Domain {
+impl Driver<'_> {
     /// Delivers a message from a directly connected peer.
     ///
     /// If the resource type is not registered on this node, requests for credit and claims are
@@ -19,9 +19,8 @@ impl Domain {
     /// # Errors
     ///
     /// Fails if the peer violated the protocol. The state is then unchanged.
-    #[doc(hidden)]
     #[inline]
-    pub fn deliver(&self, from: PeerId, item: Item) -> Result<(), PeerMisbehaved> {
+    pub fn deliver(self, from: PeerId, item: Item) -> Result<(), PeerMisbehaved> {
         self.deliver_at(None, from, item)
     }
 
@@ -31,9 +30,8 @@ impl Domain {
     /// # Errors
     ///
     /// See [`deliver`](Self::deliver).
-    #[doc(hidden)]
     pub fn deliver_at(
-        &self,
+        self,
         now: Option<Time>,
         from: PeerId,
         item: Item,
@@ -67,7 +65,7 @@ impl Domain {
 
     /// Passes a message to the table for its type, unless the sender disagrees about that type.
     #[inline]
-    fn dispatch(&self, now: Option<Time>, from: PeerId, item: Item) -> Result<(), PeerMisbehaved> {
+    fn dispatch(self, now: Option<Time>, from: PeerId, item: Item) -> Result<(), PeerMisbehaved> {
         match self.types().tables.get(&item.type_id) {
             Some(table) if self.has_capital_mismatch(from, &item, &**table) => {
                 let why =
@@ -97,7 +95,7 @@ impl Domain {
     /// Returns the reason to deny `item` if it is a want that its custom type cannot decode. The
     /// table would take such a want for a protocol violation, which ends the session.
     #[inline]
-    fn level_mismatch(&self, item: &Item) -> Option<Blockers> {
+    fn level_mismatch(self, item: &Item) -> Option<Blockers> {
         let Message::Want(want) = &item.message else {
             return None;
         };
@@ -108,15 +106,13 @@ impl Domain {
 
     /// Refuses a debtor's request or claim without processing it, because the debtor has exceeded a
     /// limit.
-    #[doc(hidden)]
-    pub fn refuse(&self, debtor: PeerId, item: Item) {
+    pub fn refuse(self, debtor: PeerId, item: Item) {
         self.context().turn_away(debtor, item, Blockers::new());
     }
 
     /// Logs that `limit`, which is `value`, has refused a request of `debtor`. Each limit is logged
     /// at most every ten seconds.
-    #[doc(hidden)]
-    pub fn warn_of_limit(&self, debtor: PeerId, limit: &'static str, value: u64) {
+    pub fn warn_of_limit(self, debtor: PeerId, limit: &'static str, value: u64) {
         self.context().warn_of_limit(Some(debtor), limit, value);
     }
 }

@@ -1,9 +1,9 @@
 //! The domain: one node's resources of all registered types.
 //!
-//! This file defines [`Domain`] and its handles. Each other file adds one group of operations to
-//! it, such as message delivery ([`messages`]), session changes ([`sessions`]), [`failover`],
-//! deadlock detection ([`deadlocks`]) and graceful [`shutdown`]. Operations that touch very many
-//! resources run in [`batches`].
+//! This file defines [`Domain`] and its handles, and the [`Driver`] for the operations that only a
+//! node calls. Each other file adds one group of operations, such as message delivery
+//! ([`messages`]), session changes ([`sessions`]), [`failover`], deadlock detection ([`deadlocks`])
+//! and graceful [`shutdown`]. Operations that touch very many resources run in [`batches`].
 
 mod access;
 mod batches;
@@ -14,9 +14,9 @@ mod failover;
 mod forced_release;
 mod inspect;
 mod messages;
-pub(super) mod prefetch;
+pub(crate) mod prefetch;
 mod reconnect;
-pub(super) mod relay;
+pub(crate) mod relay;
 mod sessions;
 pub(super) mod shutdown;
 
@@ -199,6 +199,29 @@ impl<T: ResourceType> Deref for Handle<T> {
     }
 }
 
+/// The operations with which a node drives a [`Domain`], such as delivering messages, reporting
+/// changes of sessions, and running timers. Applications never need them.
+#[derive(Clone, Copy, Debug)]
+pub struct Driver<'a>(&'a Domain);
+
+impl<'a> Driver<'a> {
+    /// Returns the driver of `domain`.
+    #[inline]
+    #[must_use]
+    pub const fn of(domain: &'a Domain) -> Self {
+        Self(domain)
+    }
+}
+
+impl Deref for Driver<'_> {
+    type Target = Domain;
+
+    #[inline]
+    fn deref(&self) -> &Domain {
+        self.0
+    }
+}
+
 impl Domain {
     /// Creates a domain with no registered resource types.
     #[must_use]
@@ -325,34 +348,7 @@ impl Domain {
     /// [`AcquireError::Refused`] if the resource limit has been reached, and
     /// [`AcquireError::Inherited`] in a forked child.
     pub fn resource<T: ResourceType>(&self, key: &ResourceKey) -> Result<Handle<T>, AcquireError> {
-        self.resource_of(T::ID, key)
-    }
-
-    /// Like [`resource`](Self::resource), for a type whose ID is known only at run time.
-    #[doc(hidden)]
-    pub fn resource_of<T: ResourceType>(
-        &self,
-        id: TypeId,
-        key: &ResourceKey,
-    ) -> Result<Handle<T>, AcquireError> {
-        if self.is_inherited() {
-            return Err(AcquireError::Inherited);
-        }
-
-        let table: &Table<T> = self
-            .tables()
-            .get(&id)
-            .and_then(|table| table.as_any().downcast_ref())
-            .ok_or_else(|| {
-                crate::monitor::on_missing_type(id);
-                AcquireError::NotRegistered { type_name: T::NAME }
-            })?;
-
-        let resource = table.resource(key).ok_or(AcquireError::Refused)?;
-        Ok(Handle {
-            resource,
-            domain: self.clone(),
-        })
+        Driver::of(self).resource_of(T::ID, key)
     }
 
     /// Returns the graceful shutdowns in progress.
@@ -374,54 +370,6 @@ impl Domain {
         self.context().routes().view().cloned()
     }
 
-    /// Ends the grace period after a restart. The leases granted by the previous process
-    /// incarnation have expired, so any credit that it lent is available again.
-    #[doc(hidden)]
-    pub fn end_grace(&self) {
-        if let Role::Root { grace, .. } = &mut *self.context().role.lock() {
-            *grace = false;
-        }
-
-        // The credit that the previous incarnation may have lent is recorded as lent to `UNKNOWN`.
-        self.on_debtor_down(UNKNOWN);
-    }
-
-    /// Marks every value that has not been written yet as possibly stale, because values may have
-    /// been lost when the root restarted.
-    #[doc(hidden)]
-    pub fn doubt_values(&self) {
-        self.each(|table| table.doubt_values());
-    }
-
-    /// Returns resource values to the creditor, along with the credit, so that the creditor does
-    /// not have to mark them as possibly stale. Call this before disconnecting. At most 16 MiB of
-    /// values are sent, and the rest are considered possibly stale.
-    #[doc(hidden)]
-    pub fn return_values(&self) {
-        self.each(|table| table.return_values());
-    }
-
-    /// Advances this root to a new epoch.
-    #[doc(hidden)]
-    pub fn on_epoch(&self, new: u32) {
-        // Update the role first, so that a resource created during the broadcast has the new epoch.
-        if let Role::Root { epoch, .. } = &mut *self.context().role.lock() {
-            *epoch = new.max(*epoch);
-        }
-
-        self.broadcast(NodeEvent::Epoch(new));
-    }
-
-    /// Returns `true` if any resource is running out of fencing tokens in the current epoch.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn needs_epoch(&self) -> bool {
-        self.types()
-            .tables
-            .values()
-            .any(|table| table.needs_epoch())
-    }
-
     /// Shuts the node down immediately. Local holds are lost, and pending and future local requests
     /// are denied. Nothing more is granted, either locally or to debtors.
     pub fn shut_down(&self) {
@@ -438,102 +386,9 @@ impl Domain {
         self.drains().stop_all();
     }
 
-    /// Advances the hybrid clock to account for a peer's highest timestamp.
-    #[doc(hidden)]
-    pub fn observe_stamp(&self, stamp: Stamp) {
-        let context = self.context();
-        context.stamps.lock().adopt(stamp, || context.host.clocks());
-    }
-
-    /// Advances the hybrid clock to a creditor's [`current_stamp`](Self::current_stamp).
-    #[doc(hidden)]
-    pub fn follow_stamp(&self, stamp: Stamp) {
-        let now = self.context().host.clocks();
-        self.context().stamps.lock().follow(stamp, now);
-    }
-
-    /// Returns the current time of the hybrid clock.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn current_stamp(&self) -> Stamp {
-        let now = self.context().host.clocks();
-        self.context().stamps.lock().next(now)
-    }
-
-    /// Returns a copy of the hybrid clock, which reflects all timestamps seen so far.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn stamps(&self) -> HybridClock {
-        *self.context().stamps.lock()
-    }
-
-    /// Returns the time on the host's clock, to which deadlines refer.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn now(&self) -> Time {
-        self.context().host.now()
-    }
-
-    /// Returns the next time at which [`on_deadline`](Self::on_deadline) has work to do.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn next_deadline(&self) -> Option<Time> {
-        let expiry = self.context().routes().next_expiry();
-        self.next_timer().into_iter().chain(expiry).min()
-    }
-
     /// Returns the earliest deadline of a request or a job, ignoring leases.
     pub(crate) fn next_timer(&self) -> Option<Time> {
         self.context().timers.next()
-    }
-
-    /// Processes all deadlines up to `now`. Calling this early has no effect.
-    #[doc(hidden)]
-    pub fn on_deadline(&self, now: Time) {
-        self.expire_leases(now);
-        self.context().timers.run(now);
-        self.send_due_probes(now);
-    }
-
-    /// Evicts or compacts idle resources. A debtor also returns credit that has been idle for too
-    /// long or exceeds the cache limits. Call this about once per second. Each call visits a
-    /// bounded number of resources.
-    #[doc(hidden)]
-    pub fn sweep(&self) {
-        let _ = self.sweep_once();
-    }
-
-    /// Like [`sweep`](Self::sweep), but returns `true` if any credit was used or transferred since
-    /// the last sweep. If not, the caller may delay the next sweep.
-    #[doc(hidden)]
-    pub fn sweep_once(&self) -> bool {
-        // A first use during the sweep must still cancel the delay.
-        let reuse = &self.context().reuse;
-        reuse.allow_slow_sweeps();
-
-        let mut is_busy = false;
-        self.each(|table| is_busy |= table.sweep());
-        if is_busy {
-            reuse.end_slow_sweeps();
-        }
-        is_busy
-    }
-
-    /// Returns `false` if credit that was used once needs the next sweep soon. The host is
-    /// [notified](Host::rearm) when this changes between sweeps.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn may_delay_sweep(&self) -> bool {
-        self.context().reuse.allows_slow_sweeps()
-    }
-
-    /// Returns the approximate number of resources, without visiting them.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn resource_count(&self) -> u64 {
-        let mut count = 0;
-        self.each(|table| count += table.resource_count());
-        count
     }
 
     pub(super) fn tables(&self) -> &BTreeMap<TypeId, Arc<dyn AnyTable>> {
@@ -576,6 +431,159 @@ impl Domain {
             .tables
             .values()
             .for_each(|table| visit(&**table));
+    }
+}
+
+impl Driver<'_> {
+    /// Like [`resource`](Self::resource), for a type whose ID is known only at run time.
+    pub fn resource_of<T: ResourceType>(
+        self,
+        id: TypeId,
+        key: &ResourceKey,
+    ) -> Result<Handle<T>, AcquireError> {
+        if self.is_inherited() {
+            return Err(AcquireError::Inherited);
+        }
+
+        let table: &Table<T> = self
+            .tables()
+            .get(&id)
+            .and_then(|table| table.as_any().downcast_ref())
+            .ok_or_else(|| {
+                crate::monitor::on_missing_type(id);
+                AcquireError::NotRegistered { type_name: T::NAME }
+            })?;
+
+        let resource = table.resource(key).ok_or(AcquireError::Refused)?;
+        Ok(Handle {
+            resource,
+            domain: self.0.clone(),
+        })
+    }
+
+    /// Ends the grace period after a restart. The leases granted by the previous process
+    /// incarnation have expired, so any credit that it lent is available again.
+    pub fn end_grace(self) {
+        if let Role::Root { grace, .. } = &mut *self.context().role.lock() {
+            *grace = false;
+        }
+
+        // The credit that the previous incarnation may have lent is recorded as lent to `UNKNOWN`.
+        self.on_debtor_down(UNKNOWN);
+    }
+
+    /// Marks every value that has not been written yet as possibly stale, because values may have
+    /// been lost when the root restarted.
+    pub fn doubt_values(self) {
+        self.each(|table| table.doubt_values());
+    }
+
+    /// Returns resource values to the creditor, along with the credit, so that the creditor does
+    /// not have to mark them as possibly stale. Call this before disconnecting. At most 16 MiB of
+    /// values are sent, and the rest are considered possibly stale.
+    pub fn return_values(self) {
+        self.each(|table| table.return_values());
+    }
+
+    /// Advances this root to a new epoch.
+    pub fn on_epoch(self, new: u32) {
+        // Update the role first, so that a resource created during the broadcast has the new epoch.
+        if let Role::Root { epoch, .. } = &mut *self.context().role.lock() {
+            *epoch = new.max(*epoch);
+        }
+
+        self.broadcast(NodeEvent::Epoch(new));
+    }
+
+    /// Returns `true` if any resource is running out of fencing tokens in the current epoch.
+    #[must_use]
+    pub fn needs_epoch(self) -> bool {
+        self.types()
+            .tables
+            .values()
+            .any(|table| table.needs_epoch())
+    }
+
+    /// Advances the hybrid clock to account for a peer's highest timestamp.
+    pub fn observe_stamp(self, stamp: Stamp) {
+        let context = self.context();
+        context.stamps.lock().adopt(stamp, || context.host.clocks());
+    }
+
+    /// Advances the hybrid clock to a creditor's [`current_stamp`](Self::current_stamp).
+    pub fn follow_stamp(self, stamp: Stamp) {
+        let now = self.context().host.clocks();
+        self.context().stamps.lock().follow(stamp, now);
+    }
+
+    /// Returns the current time of the hybrid clock.
+    #[must_use]
+    pub fn current_stamp(self) -> Stamp {
+        let now = self.context().host.clocks();
+        self.context().stamps.lock().next(now)
+    }
+
+    /// Returns a copy of the hybrid clock, which reflects all timestamps seen so far.
+    #[must_use]
+    pub fn stamps(self) -> HybridClock {
+        *self.context().stamps.lock()
+    }
+
+    /// Returns the time on the host's clock, to which deadlines refer.
+    #[must_use]
+    pub fn now(self) -> Time {
+        self.context().host.now()
+    }
+
+    /// Returns the next time at which [`on_deadline`](Self::on_deadline) has work to do.
+    #[must_use]
+    pub fn next_deadline(self) -> Option<Time> {
+        let expiry = self.context().routes().next_expiry();
+        self.next_timer().into_iter().chain(expiry).min()
+    }
+
+    /// Processes all deadlines up to `now`. Calling this early has no effect.
+    pub fn on_deadline(self, now: Time) {
+        self.expire_leases(now);
+        self.context().timers.run(now);
+        self.send_due_probes(now);
+    }
+
+    /// Evicts or compacts idle resources. A debtor also returns credit that has been idle for too
+    /// long or exceeds the cache limits. Call this about once per second. Each call visits a
+    /// bounded number of resources.
+    pub fn sweep(self) {
+        let _ = self.sweep_once();
+    }
+
+    /// Like [`sweep`](Self::sweep), but returns `true` if any credit was used or transferred since
+    /// the last sweep. If not, the caller may delay the next sweep.
+    pub fn sweep_once(self) -> bool {
+        // A first use during the sweep must still cancel the delay.
+        let reuse = &self.context().reuse;
+        reuse.allow_slow_sweeps();
+
+        let mut is_busy = false;
+        self.each(|table| is_busy |= table.sweep());
+        if is_busy {
+            reuse.end_slow_sweeps();
+        }
+        is_busy
+    }
+
+    /// Returns `false` if credit that was used once needs the next sweep soon. The host is
+    /// [notified](Host::rearm) when this changes between sweeps.
+    #[must_use]
+    pub fn may_delay_sweep(self) -> bool {
+        self.context().reuse.allows_slow_sweeps()
+    }
+
+    /// Returns the approximate number of resources, without visiting them.
+    #[must_use]
+    pub fn resource_count(self) -> u64 {
+        let mut count = 0;
+        self.each(|table| count += table.resource_count());
+        count
     }
 }
 

@@ -27,8 +27,8 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use super::Domain;
 use super::batches::{BatchJob, BatchProgress};
+use super::{Domain, Driver};
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::item::OrphanRenewal;
 use crate::lease::LeaseTerms;
@@ -56,7 +56,7 @@ impl ConnectAll {
     /// Renews the orphaned loans after a part of their remaining time, so a fast handover needs no
     /// renewal.
     fn renew_if_due(&self, domain: &Domain) {
-        let now = domain.host().now();
+        let now = Driver::of(domain).host().now();
         let waited = now.since(*self.asked_at.lock());
         if self
             .remaining(domain, now)
@@ -84,7 +84,9 @@ impl ConnectAll {
         };
 
         *self.asked_at.lock() = now;
-        domain.host().renew_orphans(self.link.peer, request);
+        Driver::of(domain)
+            .host()
+            .renew_orphans(self.link.peer, request);
     }
 }
 
@@ -134,17 +136,47 @@ fn connect_batch(domain: &Domain, link: &Arc<CreditorLink>) {
 }
 
 impl Domain {
+    /// Notifies the resources if a lease has ended by `now`.
+    pub(super) fn expire_leases(&self, now: Time) {
+        let has_expired = self.context().routes().take_expired(now);
+        if has_expired {
+            self.broadcast(NodeEvent::LeaseEnded);
+        }
+    }
+
+    /// Connects the resources queued for a session. The caller must have called
+    /// [`begin_listing`](crate::runtime::routing::connect_queue::ConnectQueue::begin_listing) and
+    /// then queued all resources.
+    pub(super) fn connect_all(&self, link: &Arc<CreditorLink>) {
+        // It is safe to report this epoch. If a newer view arrives after this point, another table
+        // scan starts before any resource uses that view.
+        let epoch = self.context().routes().epoch();
+        link.connects.end_listing(epoch);
+
+        if link.connects.begin() {
+            let now = Driver::of(self).host().recent();
+            let job = ConnectAll {
+                link: Arc::clone(link),
+                asked_at: Mutex::new(now),
+            };
+            if link.connects.queued() >= BACKLOG_MIN && job.remaining(self, now).is_some() {
+                job.renew(self, now);
+            }
+            self.run_job(Arc::new(job));
+        }
+    }
+}
+
+impl Driver<'_> {
     /// Reports that a session with the creditor is established and its lease has been acknowledged.
-    #[doc(hidden)]
-    pub fn on_creditor_up(&self, peer: PeerId, lease: Arc<LeaseDeadline>) {
+    pub fn on_creditor_up(self, peer: PeerId, lease: Arc<LeaseDeadline>) {
         self.on_root_up(RootId::default(), peer, lease);
     }
 
     /// Reports that a session with a cluster member is established and its lease has been
     /// acknowledged. Resources that have this member as their root send their claims and requests
     /// over this session.
-    #[doc(hidden)]
-    pub fn on_root_up(&self, root: RootId, peer: PeerId, lease: Arc<LeaseDeadline>) {
+    pub fn on_root_up(self, root: RootId, peer: PeerId, lease: Arc<LeaseDeadline>) {
         let link = {
             let mut routes = self.context().routes();
             routes.add(root, peer, lease, &self.context().ended)
@@ -159,26 +191,16 @@ impl Domain {
     }
 
     /// Returns the peer from which a resource is borrowed, if there is a session with it.
-    #[doc(hidden)]
     #[must_use]
-    pub fn creditor_of(&self, type_id: TypeId, key: &ResourceKey) -> Option<PeerId> {
+    pub fn creditor_of(self, type_id: TypeId, key: &ResourceKey) -> Option<PeerId> {
         let routes = self.context().routes();
         routes.find(type_id, key).map(|link| link.peer)
     }
 
     /// Handles the answer to a request from [`Host::renew_orphans`](crate::runtime::Host).
-    #[doc(hidden)]
-    pub fn on_orphans_renewed(&self, peer: PeerId, answer: OrphanRenewal) {
+    pub fn on_orphans_renewed(self, peer: PeerId, answer: OrphanRenewal) {
         let now = self.host().now();
         self.context().routes().renew_orphans(now, peer, answer);
-    }
-
-    /// Notifies the resources if a lease has ended by `now`.
-    pub(super) fn expire_leases(&self, now: Time) {
-        let has_expired = self.context().routes().take_expired(now);
-        if has_expired {
-            self.broadcast(NodeEvent::LeaseEnded);
-        }
     }
 
     /// Adopts a cluster view, so that each resource is borrowed from its root in that view. If an
@@ -189,8 +211,7 @@ impl Domain {
     /// sessions any more.
     ///
     /// Only one task may call this at a time.
-    #[doc(hidden)]
-    pub fn adopt(&self, view: &Arc<View>) -> Option<Vec<PeerId>> {
+    pub fn adopt(self, view: &Arc<View>) -> Option<Vec<PeerId>> {
         // Lease extensions are deferred until `adopted`. Otherwise a loan whose root has changed
         // could be extended by its previous root.
         let adoption = self.context().routes().adopt(view)?;
@@ -207,36 +228,13 @@ impl Domain {
 
     /// Returns `true` if this node has not finished sending its claims to some creditor, including
     /// the final notification that all claims are complete.
-    #[doc(hidden)]
     #[must_use]
-    pub fn is_claiming(&self) -> bool {
+    pub fn is_claiming(self) -> bool {
         let routes = self.context().routes();
         let lacks_root = routes.lacks_root();
         let links = routes.links();
         drop(routes);
 
         lacks_root || links.iter().any(|link| link.connects.is_busy())
-    }
-
-    /// Connects the resources queued for a session. The caller must have called
-    /// [`begin_listing`](crate::runtime::routing::connect_queue::ConnectQueue::begin_listing) and
-    /// then queued all resources.
-    pub(super) fn connect_all(&self, link: &Arc<CreditorLink>) {
-        // It is safe to report this epoch. If a newer view arrives after this point, another table
-        // scan starts before any resource uses that view.
-        let epoch = self.context().routes().epoch();
-        link.connects.end_listing(epoch);
-
-        if link.connects.begin() {
-            let now = self.host().recent();
-            let job = ConnectAll {
-                link: Arc::clone(link),
-                asked_at: Mutex::new(now),
-            };
-            if link.connects.queued() >= BACKLOG_MIN && job.remaining(self, now).is_some() {
-                job.renew(self, now);
-            }
-            self.run_job(Arc::new(job));
-        }
     }
 }

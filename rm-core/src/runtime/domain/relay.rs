@@ -19,7 +19,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use super::Domain;
+use super::{Domain, Driver};
 use crate::id::{LoanId, PeerId, ResourceKey, TypeId};
 use crate::item::Item;
 use crate::runtime::routing::routes::{CreditorLink, LeaseReview};
@@ -39,15 +39,44 @@ pub struct SavedDomain {
     pub promised: Time,
 }
 
-#[doc(hidden)]
 impl Domain {
+    /// Records that a root has refused a claim. The credit is lost, but a paused debtor may use
+    /// it until its lease ends.
+    #[cold]
+    pub(super) fn note_refused_claim(&self) {
+        let mut routes = self.context().routes();
+        routes.unclaimed_until = routes.unclaimed_until.max(routes.promised);
+    }
+
+    /// Returns `true` if a holder may still rely on credit that this node has lost.
+    pub(super) fn may_have_lent_unclaimed(&self) -> bool {
+        let until = self.context().routes().lost_credit_until();
+        until.is_some_and(|until| self.context().host.now() < until)
+    }
+
+    /// Ends the lease from `creditor`, so that each resource reports its stranded debtors. The
+    /// ended lease blocks renewals until it is removed from the routes.
+    pub(super) fn strand_debtors(&self, creditor: PeerId) {
+        let link = self.context().routes().find_peer(creditor).cloned();
+        if let Some(link) = link {
+            // If the lease has expired, this check records expiry as the reason for the loss.
+            link.lease.is_good(self.context().host.now());
+            link.lease.end();
+
+            let mut ended = [LeaseReview { link, scan: None }];
+            self.each(|table| table.review_loans(&mut ended));
+        }
+    }
+}
+
+impl Driver<'_> {
     /// Returns the longest lease that this relay may grant to `debtor` now, on the local clock and
     /// up to `limit`. Returns `None` at a root, whose credit never expires.
     ///
     /// After this call, the host must check whether the debtor is
     /// [stranded](crate::runtime::Host::on_debtor_stranded).
     #[must_use]
-    pub fn lease_for(&self, debtor: PeerId, limit: Duration) -> Option<Duration> {
+    pub fn lease_for(self, debtor: PeerId, limit: Duration) -> Option<Duration> {
         if let Role::Root { .. } = self.context().role() {
             return None;
         }
@@ -74,14 +103,14 @@ impl Domain {
 
     /// Returns the ID of the loan under which this node has credit of a resource.
     #[must_use]
-    pub fn borrowed_loan(&self, type_id: TypeId, key: &ResourceKey) -> Option<LoanId> {
+    pub fn borrowed_loan(self, type_id: TypeId, key: &ResourceKey) -> Option<LoanId> {
         self.table(type_id)?.borrowed_loan(key)
     }
 
     /// Returns the time until which a proxy may rely on its loan `loan` from this relay. Returns
     /// `None` if the relay has lost the loan's credit.
     #[must_use]
-    pub fn lent_until(&self, type_id: TypeId, key: &ResourceKey, loan: LoanId) -> Option<Time> {
+    pub fn lent_until(self, type_id: TypeId, key: &ResourceKey, loan: LoanId) -> Option<Time> {
         let table = self.table(type_id)?;
         let deadline = table.lent_until(key, loan)?;
 
@@ -97,7 +126,7 @@ impl Domain {
     /// this from one task, several times per lease and after each renewal.
     ///
     /// Returns `true` if any credit is or was withheld. Only then does it visit the resources.
-    pub fn review_leases(&self) -> bool {
+    pub fn review_leases(self) -> bool {
         let mut affected = self.update_withholding();
         if affected.is_empty() {
             return false;
@@ -117,7 +146,7 @@ impl Domain {
 
     /// Decides for each lease whether its credit is withheld. Returns the leases whose credit is
     /// or was withheld.
-    fn update_withholding(&self) -> Vec<LeaseReview> {
+    fn update_withholding(self) -> Vec<LeaseReview> {
         let mut routes = self.context().routes();
         let now = self.context().host.now();
         let promised = routes.promised;
@@ -152,14 +181,14 @@ impl Domain {
 
     /// Returns `true` if this relay currently lends none of the credit from `creditor`.
     #[must_use]
-    pub fn withholds(&self, creditor: PeerId) -> bool {
+    pub fn withholds(self, creditor: PeerId) -> bool {
         let routes = self.context().routes();
         (routes.find_peer(creditor)).is_some_and(|link| link.onward.is_withheld())
     }
 
     /// Withholds the credit from `creditor`, starting with the next review. Returns `true` once a
     /// review has shown that no debtor has any of that credit.
-    pub fn stop_lending(&self, creditor: PeerId) -> bool {
+    pub fn stop_lending(self, creditor: PeerId) -> bool {
         let routes = self.context().routes();
         routes.find_peer(creditor).is_none_or(|link| {
             link.onward.set_stopped(true);
@@ -168,24 +197,10 @@ impl Domain {
     }
 
     /// Undoes [`stop_lending`](Self::stop_lending), starting with the next review.
-    pub fn resume_lending(&self, creditor: PeerId) {
+    pub fn resume_lending(self, creditor: PeerId) {
         if let Some(link) = self.context().routes().find_peer(creditor) {
             link.onward.set_stopped(false);
         }
-    }
-
-    /// Records that a root has refused a claim. The credit is lost, but a paused debtor may use
-    /// it until its lease ends.
-    #[cold]
-    pub(super) fn note_refused_claim(&self) {
-        let mut routes = self.context().routes();
-        routes.unclaimed_until = routes.unclaimed_until.max(routes.promised);
-    }
-
-    /// Returns `true` if a holder may still rely on credit that this node has lost.
-    pub(super) fn may_have_lent_unclaimed(&self) -> bool {
-        let until = self.context().routes().lost_credit_until();
-        until.is_some_and(|until| self.context().host.now() < until)
     }
 
     /// Shuts this relay down and returns its resources. Returns `None` if a claim is pending, or
@@ -193,7 +208,7 @@ impl Domain {
     ///
     /// The sessions must have stopped receiving, and must be saved after this call.
     #[must_use]
-    pub fn save(&self) -> Option<SavedDomain> {
+    pub fn save(self) -> Option<SavedDomain> {
         if self.may_have_lent_unclaimed() {
             return None;
         }
@@ -213,7 +228,7 @@ impl Domain {
 
     /// Returns a resource type that occurs in `saved` and is not registered.
     #[must_use]
-    pub fn missing_type(&self, saved: &SavedDomain) -> Option<TypeId> {
+    pub fn missing_type(self, saved: &SavedDomain) -> Option<TypeId> {
         let mut types = saved.entries.iter().map(|(_, item)| item.type_id);
         types.find(|&type_id| !self.knows_type(type_id))
     }
@@ -224,7 +239,7 @@ impl Domain {
     /// The saved view and the sessions with creditors must be in place, and every debtor must have
     /// been reported as unresponsive.
     #[must_use]
-    pub fn load(&self, saved: &SavedDomain) -> bool {
+    pub fn load(self, saved: &SavedDomain) -> bool {
         // The debtors still rely on the leases that the predecessor granted.
         let mut routes = self.context().routes();
         routes.promised = Some(saved.promised);
@@ -247,20 +262,6 @@ impl Domain {
             let table = self.table(first.type_id);
             table.is_some_and(|table| table.load(&first.key, entries))
         })
-    }
-
-    /// Ends the lease from `creditor`, so that each resource reports its stranded debtors. The
-    /// ended lease blocks renewals until it is removed from the routes.
-    pub(super) fn strand_debtors(&self, creditor: PeerId) {
-        let link = self.context().routes().find_peer(creditor).cloned();
-        if let Some(link) = link {
-            // If the lease has expired, this check records expiry as the reason for the loss.
-            link.lease.is_good(self.context().host.now());
-            link.lease.end();
-
-            let mut ended = [LeaseReview { link, scan: None }];
-            self.each(|table| table.review_loans(&mut ended));
-        }
     }
 }
 

@@ -3,38 +3,35 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use super::Domain;
+use super::Driver;
 use crate::error::LostReason;
 use crate::id::{PeerId, ResourceKey};
 use crate::runtime::routing::node_event::NodeEvent;
 use crate::runtime::routing::routes::CreditorLink;
 use crate::runtime::settings::Role;
 
-impl Domain {
+impl Driver<'_> {
     /// Counts the requests from `debtor` that are waiting at this node. Visits only the resources
     /// that the debtor is waiting for.
-    #[doc(hidden)]
     #[must_use]
-    pub fn wants_of(&self, debtor: PeerId) -> u64 {
+    pub fn wants_of(self, debtor: PeerId) -> u64 {
         self.count_wants(Some(debtor))
     }
 
     /// Counts the requests from all debtors that are waiting at this node. Visits every resource.
-    #[doc(hidden)]
     #[must_use]
-    pub fn wants(&self) -> u64 {
+    pub fn wants(self) -> u64 {
         self.count_wants(None)
     }
 
     /// Returns `true` if any request is waiting at this node. Visits every resource.
-    #[doc(hidden)]
     #[must_use]
-    pub fn has_waiters(&self) -> bool {
+    pub fn has_waiters(self) -> bool {
         self.tables().values().any(|table| table.has_waiters())
     }
 
     /// Counts the waiting requests of `debtor`, or of all debtors if it is `None`.
-    fn count_wants(&self, debtor: Option<PeerId>) -> u64 {
+    fn count_wants(self, debtor: Option<PeerId>) -> u64 {
         let mut wants = 0;
         self.each(|table| wants += table.count_wants(debtor));
         wants
@@ -42,9 +39,8 @@ impl Domain {
 
     /// Counts the guards whose credit was borrowed or claimed over the session with `peer`. Visits
     /// every resource.
-    #[doc(hidden)]
     #[must_use]
-    pub fn holds_over(&self, peer: PeerId) -> u64 {
+    pub fn holds_over(self, peer: PeerId) -> u64 {
         let mut holds = 0;
         self.each(|table| holds += table.holds_over(peer));
         holds
@@ -53,9 +49,8 @@ impl Domain {
     /// Returns `true` if any guard holds credit that was borrowed or claimed over the session with
     /// `peer`. Checks the resource found by the previous call first, and scans the others only if
     /// that one has been released.
-    #[doc(hidden)]
     #[must_use]
-    pub fn is_held_over(&self, peer: PeerId) -> bool {
+    pub fn is_held_over(self, peer: PeerId) -> bool {
         let link = self.context().routes().find_peer(peer).cloned();
         let is_still_held = |link: &Arc<CreditorLink>| link.held.is_still_held(peer);
         if link.as_ref().is_some_and(is_still_held) {
@@ -73,16 +68,14 @@ impl Domain {
     }
 
     /// Returns `true` if this node has no credit, requests or claims at `creditor`.
-    #[doc(hidden)]
     #[must_use]
-    pub fn is_idle_at(&self, creditor: PeerId) -> bool {
+    pub fn is_idle_at(self, creditor: PeerId) -> bool {
         !self.tables().values().any(|table| table.needs(creditor))
     }
 
     /// Queues the return of all credit that no request uses. Returns `false` if some of that credit
     /// cannot be returned yet, in which case the caller should try again later.
-    #[doc(hidden)]
-    pub fn return_idle(&self) -> bool {
+    pub fn return_idle(self) -> bool {
         let mut is_done = true;
         self.each(|table| is_done &= table.return_idle());
         is_done
@@ -90,24 +83,24 @@ impl Domain {
 
     /// Asks the debtors to return their idle loans. Each step of the iterator visits one shard,
     /// and skips the debtors whose send queues are full. No holder is notified.
-    #[doc(hidden)]
-    pub fn recall_idle(&self) -> impl Iterator<Item = ()> + Send {
-        let tables = self.type_ids().filter_map(|type_id| self.table(type_id));
+    pub fn recall_idle(self) -> impl Iterator<Item = ()> + Send {
+        let tables = self
+            .0
+            .type_ids()
+            .filter_map(move |type_id| self.0.table(type_id));
         tables.flat_map(|table| (0..table.shards()).map(|shard| table.recall_idle(shard)))
     }
 
     /// Invalidates all borrowed credit permanently, at every creditor. This must precede a final
     /// close.
-    #[doc(hidden)]
-    pub fn end_leases(&self) {
+    pub fn end_leases(self) {
         self.context().routes().close();
         self.context().host.rearm();
     }
 
     /// Declares that holds acquired from now on may protect work that outlives this process.
     /// Creditors then reclaim the credit of this process only when its lease has expired.
-    #[doc(hidden)]
-    pub fn outlive_process(&self) {
+    pub fn outlive_process(self) {
         if !self.is_inherited() && self.context().host.withdraw_exit_proofs() {
             // A creditor may not know of the withdrawal until it grants credit again.
             self.return_idle();
@@ -116,17 +109,15 @@ impl Domain {
 
     /// Calls `visit` with the name of each resource that is lent to `debtor`, and with the number
     /// of other nodes' requests that wait for it. `visit` must not use the domain.
-    #[doc(hidden)]
-    pub fn each_lent_to(&self, debtor: PeerId, mut visit: impl FnMut(&ResourceKey, usize)) {
+    pub fn each_lent_to(self, debtor: PeerId, mut visit: impl FnMut(&ResourceKey, usize)) {
         self.each(|table| table.each_lent_to(debtor, &mut visit));
     }
 
     /// Returns how long this node's credit remains valid by its own clock if no lease is renewed.
     /// Returns `None` at a root, whose credit never expires, and zero if there is no session with
     /// the creditor.
-    #[doc(hidden)]
     #[must_use]
-    pub fn valid_for(&self) -> Option<Duration> {
+    pub fn valid_for(self) -> Option<Duration> {
         if let Role::Root { .. } = self.context().role() {
             return None;
         }
@@ -153,8 +144,7 @@ impl Domain {
     /// immediately lend out credit that one of these debtors still considers valid. The debtors'
     /// leases end no later than this node's ([`lease_for`](Self::lease_for)), so if this node's
     /// lease has expired, so have theirs.
-    #[doc(hidden)]
-    pub fn on_creditor_down(&self, peer: PeerId, why: LostReason) {
+    pub fn on_creditor_down(self, peer: PeerId, why: LostReason) {
         // A relay strands its debtors before it removes the link. Until then, the ended lease
         // blocks the renewal of their leases.
         let mut routes = self.context().routes();
@@ -183,22 +173,19 @@ impl Domain {
     /// Call this between [`on_creditor_down`](Self::on_creditor_down) and
     /// [`on_creditor_up`](Self::on_creditor_up). The call makes no difference if the creditor is a
     /// root, because a root's loan IDs keep increasing across restarts.
-    #[doc(hidden)]
-    pub fn on_creditor_replaced(&self) {
+    pub fn on_creditor_replaced(self) {
         self.broadcast(NodeEvent::CreditorReplaced);
     }
 
     /// Reclaims the loans of a debtor whose session and lease have ended. Visits only the resources
     /// that the debtor used.
-    #[doc(hidden)]
-    pub fn on_debtor_down(&self, peer: PeerId) {
+    pub fn on_debtor_down(self, peer: PeerId) {
         self.take_back(peer);
     }
 
     /// Reclaims the loans of a debtor whose session and lease have ended. Returns the number of
     /// resources that the debtor used.
-    #[doc(hidden)]
-    pub fn take_back(&self, peer: PeerId) -> usize {
+    pub fn take_back(self, peer: PeerId) -> usize {
         self.context().unresponsive.remove(peer);
         self.context().announced_capitals.remove(peer);
 
@@ -219,8 +206,7 @@ impl Domain {
 
     /// Reports that an unresponsive debtor is responding again. Visits only the resources that the
     /// debtor is waiting for.
-    #[doc(hidden)]
-    pub fn on_debtor_heard(&self, peer: PeerId) {
+    pub fn on_debtor_heard(self, peer: PeerId) {
         if self.context().unresponsive.remove(peer) {
             self.broadcast(NodeEvent::DebtorHeard(peer));
         }
@@ -228,8 +214,7 @@ impl Domain {
 
     /// Reports that a debtor is unresponsive. Nothing more is lent to it until it responds again.
     /// Visits only the resources that the debtor is waiting for.
-    #[doc(hidden)]
-    pub fn on_debtor_unresponsive(&self, peer: PeerId) {
+    pub fn on_debtor_unresponsive(self, peer: PeerId) {
         if self.context().unresponsive.add(peer) {
             self.broadcast(NodeEvent::DebtorSilent(peer));
             if let Some(list) = self.context().own_list.get() {

@@ -24,7 +24,7 @@ use core::time::Duration;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-use super::{Domain, WeakDomain};
+use super::{Domain, Driver, WeakDomain};
 use crate::id::{Class, Order, ResourceKey, TypeId};
 use crate::owner::ShutdownStage;
 use crate::resource::ResourceType;
@@ -77,7 +77,7 @@ impl Future for GracefulShutdown {
         // The timer does this too, but a model has no timer.
         if self.drain.state.lock().have_holders_finished() {
             self.drain
-                .run_batch(self.domain.now(), &self.domain, &self.drain);
+                .run_batch(Driver::of(&self.domain).now(), &self.domain, &self.drain);
         }
 
         let mut state = self.drain.state.lock();
@@ -323,7 +323,7 @@ impl<T: ResourceType> Resource<T> {
     ///
     /// After this call, the node refuses requests for the resource. Waiting requests are denied,
     /// and current holders keep their holds. The name can be used again after the first
-    /// [sweep](Domain::sweep) that finds the resource unused on this node.
+    /// [sweep](Driver::sweep) that finds the resource unused on this node.
     pub fn close(&self) {
         if self.is_inherited() {
             return;
@@ -375,15 +375,6 @@ impl Domain {
         self.begin_shutdown(scope, ShutdownStage::Started, within)
     }
 
-    /// Gracefully shuts down all resources of a client, which has no debtors.
-    ///
-    /// Until `within` has elapsed, holders can still convert their holds, and a lock transaction
-    /// that holds a lock can request more.
-    #[doc(hidden)]
-    pub fn shut_down_after_holders(&self, within: Duration) -> GracefulShutdown {
-        self.begin_shutdown(Scope::Everything, ShutdownStage::Announced, within)
-    }
-
     fn begin_shutdown(
         &self,
         scope: Scope,
@@ -426,30 +417,6 @@ impl Domain {
             scope,
             drain,
         }
-    }
-
-    /// Gracefully shuts down all resources, because the thread with the
-    /// [number](crate::sync::thread_number) `exiting_thread` is exiting the process.
-    ///
-    /// Until [`end_exit_delay`](Self::end_exit_delay) is called, the domain wakes no task, and the
-    /// denied requests of all other threads stay pending.
-    #[doc(hidden)]
-    pub fn shut_down_at_exit(&self, exiting_thread: usize, within: Duration) -> GracefulShutdown {
-        self.context().exit_delay.start(exiting_thread);
-        self.shut_down_gracefully(Scope::Everything, within)
-    }
-
-    /// Lets every thread see the results of [`shut_down_at_exit`](Self::shut_down_at_exit).
-    #[doc(hidden)]
-    pub fn end_exit_delay(&self) {
-        self.context().exit_delay.end();
-    }
-
-    /// Returns `result`, but delays an error as [`shut_down_at_exit`](Self::shut_down_at_exit)
-    /// delays a denial.
-    #[doc(hidden)]
-    pub async fn delay_at_exit<V, E>(&self, result: Result<V, E>) -> Result<V, E> {
-        self.context().delay_at_exit(result).await
     }
 
     /// Starts to shut down `scope`. A single resource is notified immediately, whereas the
@@ -504,5 +471,36 @@ impl Domain {
         if let Some(table) = self.table(type_id) {
             table.list_shutdown_blockers(key, report);
         }
+    }
+}
+
+impl Driver<'_> {
+    /// Gracefully shuts down all resources of a client, which has no debtors.
+    ///
+    /// Until `within` has elapsed, holders can still convert their holds, and a lock transaction
+    /// that holds a lock can request more.
+    pub fn shut_down_after_holders(self, within: Duration) -> GracefulShutdown {
+        self.begin_shutdown(Scope::Everything, ShutdownStage::Announced, within)
+    }
+
+    /// Gracefully shuts down all resources, because the thread with the
+    /// [number](crate::sync::thread_number) `exiting_thread` is exiting the process.
+    ///
+    /// Until [`end_exit_delay`](Self::end_exit_delay) is called, the domain wakes no task, and the
+    /// denied requests of all other threads stay pending.
+    pub fn shut_down_at_exit(self, exiting_thread: usize, within: Duration) -> GracefulShutdown {
+        self.context().exit_delay.start(exiting_thread);
+        self.shut_down_gracefully(Scope::Everything, within)
+    }
+
+    /// Lets every thread see the results of [`shut_down_at_exit`](Self::shut_down_at_exit).
+    pub fn end_exit_delay(self) {
+        self.context().exit_delay.end();
+    }
+
+    /// Returns `result`, but delays an error as [`shut_down_at_exit`](Self::shut_down_at_exit)
+    /// delays a denial.
+    pub async fn delay_at_exit<V, E>(self, result: Result<V, E>) -> Result<V, E> {
+        self.context().delay_at_exit(result).await
     }
 }

@@ -17,7 +17,7 @@
 //!    the expired lease (`Routes::take_expired`) and passes `NodeEvent::LeaseEnded` to the
 //!    resources.
 //! 4. **The session terminates** without a disconnect message, and the host calls
-//!    `Domain::on_creditor_down`. The waiting requests are sent again over the next session.
+//!    `Driver::on_creditor_down`. The waiting requests are sent again over the next session.
 //! 5. **The creditor reclaims the credit** slightly after this deadline, by its own clock. The
 //!    debtor has therefore lost its holds before the credit is lent again.
 //!

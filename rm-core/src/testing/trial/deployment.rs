@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use super::world::{Choice, World};
 use super::{Fault, Trial};
+use crate::driver::Driver;
 use crate::id::{ResourceKey, TypeId};
 use crate::runtime::Domain;
 use crate::time::Time;
@@ -112,7 +113,7 @@ impl Deployment {
     #[doc(hidden)]
     #[must_use]
     pub fn debtors(&self, type_id: TypeId, key: &ResourceKey) -> Vec<usize> {
-        let peers = self.0.server.debtors(type_id, key).into_iter();
+        let peers = Driver::of(&self.0.server).debtors(type_id, key).into_iter();
         peers.filter_map(|peer| self.0.node_of(peer)).collect()
     }
 
@@ -157,7 +158,7 @@ impl Deployment {
     /// Returns a client's values and credit, and ends its session.
     #[doc(hidden)]
     pub fn close(&mut self, client: usize) {
-        self.0.domain_of(client).return_values();
+        Driver::of(self.0.domain_of(client)).return_values();
         self.settle();
         self.0.close(client);
         self.settle();

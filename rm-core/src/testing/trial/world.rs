@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Wake;
 
 use super::{Fault, Register};
+use crate::driver::Driver;
 use crate::error::LostReason;
 use crate::fake::FakeNetwork;
 use crate::id::{Boot, Incarnation, NodeId, PeerId};
@@ -296,7 +297,7 @@ impl World {
             expiry: now.after(LEASE),
         };
         self.post.disconnect(session.up, session.down);
-        self.server.on_debtor_unresponsive(session.down);
+        Driver::of(&self.server).on_debtor_unresponsive(session.down);
     }
 
     /// Ends a node's outage. If the node has stopped, its lease expires instead.
@@ -310,7 +311,7 @@ impl World {
         session.renew(now);
         session.link = Link::Up;
         self.post.reconnect(session.up, session.down);
-        self.server.on_debtor_heard(session.down);
+        Driver::of(&self.server).on_debtor_heard(session.down);
     }
 
     /// Stops a node permanently. Its session lasts until its lease expires.
@@ -338,9 +339,7 @@ impl World {
             process.session.is_cut = true;
             self.post.cut(process.session.up, process.session.down);
         }
-        process
-            .domain
-            .on_creditor_down(process.session.up, LostReason::SessionEnded);
+        Driver::of(&process.domain).on_creditor_down(process.session.up, LostReason::SessionEnded);
         process.domain.shut_down();
     }
 
@@ -373,9 +372,9 @@ impl World {
         }
         self.post.clock.set(time);
         self.note(&format!("the clock advances to {time}"));
-        self.server.on_deadline(time);
+        Driver::of(&self.server).on_deadline(time);
         for process in self.nodes.iter().filter(|it| it.state == State::Runs) {
-            process.domain.on_deadline(time);
+            Driver::of(&process.domain).on_deadline(time);
         }
         while let Some(entry) = self.timers.first_entry().filter(|it| it.key().0 <= time) {
             entry.remove().wake();
@@ -388,7 +387,7 @@ impl World {
         while let Some((peer, probe)) = self.post.next_probe() {
             if let Some((to, from)) = self.post.address(peer) {
                 let domain = to.map_or(&self.server, |node| &self.nodes[node].domain);
-                domain.on_probe(from, probe);
+                Driver::of(domain).on_probe(from, probe);
             }
         }
     }
@@ -458,7 +457,7 @@ impl World {
             let said = render::of_message(&item.message, &|_| "a request".into());
             format!("{name} receives the outcome of {}: {said}", item.key)
         });
-        let done = domain.deliver(from, item);
+        let done = Driver::of(domain).deliver(from, item);
         self.note(&line.unwrap_or_default());
         done.expect("nodes of the same version follow the protocol");
     }
@@ -466,7 +465,7 @@ impl World {
     fn take_back(&mut self, node: usize) {
         let session = &mut self.nodes[node].session;
         session.is_taken_back = true;
-        self.server.on_debtor_down(session.down);
+        Driver::of(&self.server).on_debtor_down(session.down);
         let line = format!("{SERVER} reclaims the credit of {}", self.nodes[node].name);
         self.note(&line);
     }
@@ -481,8 +480,8 @@ impl World {
             domain, session, ..
         } = &self.nodes[node];
         let domain = domain.clone();
-        domain.on_creditor_down(session.up, LostReason::LeaseExpired);
-        domain.on_deadline(now);
+        Driver::of(&domain).on_creditor_down(session.up, LostReason::LeaseExpired);
+        Driver::of(&domain).on_deadline(now);
         let line = format!(
             "{} finds that its session has ended and opens a new one",
             self.nodes[node].name
@@ -508,7 +507,7 @@ impl World {
             is_taken_back: false,
             link: Link::Up,
         };
-        domain.on_creditor_up(session.up, Arc::clone(&session.lease));
+        Driver::of(domain).on_creditor_up(session.up, Arc::clone(&session.lease));
         session
     }
 

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::runtime::{AcquireError, LockTransaction};
 use rm_rwlock::RwLock;
 
@@ -71,7 +72,7 @@ fn run(
         net.settle();
         let in_flight: Vec<_> = std::iter::from_fn(|| net.take_probe()).collect();
         for (to, from, probe) in in_flight {
-            net.domain(to).on_probe(from, probe);
+            Driver::of(net.domain(to)).on_probe(from, probe);
         }
         net.advance(TICK);
     }

@@ -6,6 +6,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use rm_core::credit::{Classes, Credit as _, Opaque};
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
 use rm_core::id::{LoanId, Order, Version};
@@ -48,7 +49,9 @@ impl Root {
             key: key(&number.to_string()),
             ..single_node::item(message)
         };
-        self.domain.deliver(DEBTOR, item).expect("a valid message");
+        Driver::of(&self.domain)
+            .deliver(DEBTOR, item)
+            .expect("a valid message");
     }
 
     fn count_sent(&self, is_counted: fn(&Message<Opaque>) -> bool) -> usize {
@@ -120,10 +123,10 @@ fn empty_claims_do_not_raise_the_quota_for_wants() {
             root.deliver(number, want(number));
         }
 
-        root.domain.end_grace();
+        Driver::of(&root.domain).end_grace();
         for _ in 0..10 {
             root.host.clock.advance(Duration::from_millis(20));
-            root.domain.on_deadline(root.host.now());
+            Driver::of(&root.domain).on_deadline(root.host.now());
         }
         let grants = root.count_sent(|message| matches!(message, Message::Grant(_)));
         assert!(
@@ -160,7 +163,7 @@ fn claim_that_was_refused_to_a_relay_is_no_forced_release() {
         },
         reason: reason.into(),
     };
-    let delivered = domain.deliver(CREDITOR, single_node::item(revocation));
+    let delivered = Driver::of(&domain).deliver(CREDITOR, single_node::item(revocation));
     delivered.expect("a valid message");
 
     let lost = pin!(guard.lost()).poll(&mut single_node::cx());

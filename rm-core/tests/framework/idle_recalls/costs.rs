@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use rm_core::driver::Driver;
+
 use super::{DEFAULTS, LIMIT, QUOTA, TABLE, THRESHOLD, hold, tree, use_twice};
 use crate::net::{now, write};
 
@@ -92,7 +94,7 @@ fn values_at_the_threshold_leave_their_hot_locks_cached() {
             net.end(2);
             net.replace(2);
             net.join(2);
-            net.domain(0).sweep();
+            Driver::of(net.domain(0)).sweep();
         }
         misses / HOT
     };

@@ -1,5 +1,6 @@
 //! Tests that an agent's work grows linearly with the number of its clients.
 
+use rm_core::driver::Driver;
 use rm_core::testing::work;
 
 use super::{AGENT, MS, behind_agent, get, granted, poll, run, start, start_next};
@@ -17,8 +18,11 @@ fn settle_slowly(net: &mut Net) {
         net.network.clock.advance(20 * MS);
         for node in [0, AGENT] {
             let domain = net.domain(node);
-            while domain.next_deadline().is_some_and(|at| at <= net.now()) {
-                domain.on_deadline(net.now());
+            while Driver::of(domain)
+                .next_deadline()
+                .is_some_and(|at| at <= net.now())
+            {
+                Driver::of(domain).on_deadline(net.now());
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use core::task::Poll;
 
+use rm_core::driver::Driver;
 use rm_core::runtime::{AcquireError, BlockerKind};
 
 use super::{MS, behind_agent, get, granted, poll, run, start};
@@ -98,7 +99,9 @@ fn try_that_begins_after_a_release_ignores_older_denials() {
     let root = net.peer_of_creditor(1);
     for want in net.take_for(root) {
         let from = net.peer_of_debtor(1);
-        net.domain(0).deliver(from, want).expect("a valid want");
+        Driver::of(net.domain(0))
+            .deliver(from, want)
+            .expect("a valid want");
     }
 
     drop(writer);

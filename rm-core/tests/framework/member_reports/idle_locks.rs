@@ -1,5 +1,6 @@
 //! Tests of the locks whose loans end during a grace period.
 
+use rm_core::driver::Driver;
 use rm_core::id::ResourceKey;
 use rm_core::message::{Claim, Message};
 use rm_core::runtime::DomainSettings;
@@ -51,7 +52,7 @@ impl Reclaimed {
             });
             locks.push((key, limit.expect("the claim is confirmed")));
         }
-        cluster.domain(1).take_back(session.peer);
+        Driver::of(cluster.domain(1)).take_back(session.peer);
         Self { cluster, locks }
     }
 
@@ -59,7 +60,7 @@ impl Reclaimed {
         let mut reclaimed = Self::during_grace();
         reclaimed.cluster.pass(LEASE * 11 / 10);
         for _ in 0..3 {
-            reclaimed.cluster.domain(1).sweep();
+            Driver::of(reclaimed.cluster.domain(1)).sweep();
         }
         reclaimed
     }
@@ -69,9 +70,12 @@ impl Reclaimed {
 fn withheld_locks_stay_compact_during_the_grace_period() {
     let Reclaimed { cluster, .. } = Reclaimed::during_grace();
     let root = cluster.domain(1);
-    root.sweep();
+    Driver::of(root).sweep();
     assert_eq!(
-        (root.resource_count(), root.live_count()),
+        (
+            Driver::of(root).resource_count(),
+            Driver::of(root).live_count()
+        ),
         (LOCKS as u64, 0)
     );
 }
@@ -79,7 +83,7 @@ fn withheld_locks_stay_compact_during_the_grace_period() {
 #[test]
 fn reclaimed_locks_are_evicted_after_the_grace_period() {
     let Reclaimed { cluster, .. } = Reclaimed::after_grace();
-    assert_eq!(cluster.domain(1).resource_count(), 0);
+    assert_eq!(Driver::of(cluster.domain(1)).resource_count(), 0);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
+use rm_core::driver::Driver;
 use rm_core::id::{PeerId, ResourceKey};
 use rm_core::owner::Settings;
 use rm_core::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
@@ -50,9 +51,9 @@ impl World {
         let lease = || Arc::new(LeaseDeadline::until(Time::ZERO.after(10_000 * LEASE)));
         let (up, session) = network.connect(RELAY, 0);
         network.introduce(session, CLIENT);
-        debtors[0].adopt(&cluster.view);
-        debtors[0].on_root_up(member(0).id(), up, lease());
-        debtors[1].on_creditor_up(network.connect(BEHIND, RELAY).0, lease());
+        Driver::of(&debtors[0]).adopt(&cluster.view);
+        Driver::of(&debtors[0]).on_root_up(member(0).id(), up, lease());
+        Driver::of(&debtors[1]).on_creditor_up(network.connect(BEHIND, RELAY).0, lease());
 
         let directories = ["jobs/a/", "jobs/b/", "volumes/"];
         let names = directories.map(|directory| cluster.names_at(0, directory, 25));
@@ -76,7 +77,7 @@ impl World {
             4..6 => self
                 .debtors
                 .iter()
-                .for_each(|debtor| _ = debtor.return_idle()),
+                .for_each(|debtor| _ = Driver::of(debtor).return_idle()),
             6..12 => self.cluster.exchange(),
             12..22 if !self.held.is_empty() => {
                 let index = self.random.usize(0..self.held.len());
@@ -89,9 +90,9 @@ impl World {
 
     /// Breaks the relay's connection for long enough that member 0 reviews its summary.
     fn reconnect(&mut self) {
-        self.cluster.domain(0).on_debtor_unresponsive(self.session);
+        Driver::of(self.cluster.domain(0)).on_debtor_unresponsive(self.session);
         self.cluster.exchange();
-        self.cluster.domain(0).on_debtor_heard(self.session);
+        Driver::of(self.cluster.domain(0)).on_debtor_heard(self.session);
     }
 
     fn request(&mut self) {
@@ -109,7 +110,9 @@ impl World {
                     RELAY | BEHIND => &self.debtors[to - RELAY],
                     member => self.cluster.domain(member),
                 };
-                domain.deliver(from, item).expect("no violation");
+                Driver::of(domain)
+                    .deliver(from, item)
+                    .expect("no violation");
             }
         }
 

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use rm_core::driver::Prefetch;
 use rm_core::id::ResourceKey;
 use rm_core::resource::ResourceType;
-use rm_core::runtime::Prefetch;
 use rm_rwlock::all::LOCKS_MAX;
 use rm_rwlock::{RwCredit, RwLockType};
 

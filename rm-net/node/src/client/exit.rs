@@ -13,6 +13,7 @@ use std::panic::catch_unwind;
 use std::sync::{Arc, Mutex, Once, Weak};
 use std::time::{Duration, Instant};
 
+use rm_core::driver::Driver;
 use rm_core::runtime::{Domain, GracefulShutdown};
 use rm_process::{ProcessLocal, Unpoisoned as _};
 
@@ -78,19 +79,23 @@ fn end_delays_later(domains: Arc<[Domain]>) {
     let delayed = Arc::clone(&domains);
     let timer = rm_process::spawn_thread("rm-exit-timer", move || {
         std::thread::sleep(FAILURE_DELAY);
-        delayed.iter().for_each(Domain::end_exit_delay);
+        for domain in delayed.iter() {
+            Driver::of(domain).end_exit_delay();
+        }
     });
 
     // An early failure is better than an exit that hangs.
     if timer.is_err() {
-        domains.iter().for_each(Domain::end_exit_delay);
+        for domain in domains.iter() {
+            Driver::of(domain).end_exit_delay();
+        }
     }
 }
 
 fn leave_all(clients: &[(Arc<NodeContext>, Threads)], exiting_thread: usize, deadline: Instant) {
     let stop = |(context, _): &(Arc<NodeContext>, _)| {
         let domain = context.domain()?;
-        let shutdown = domain.shut_down_at_exit(exiting_thread, EXIT_TIMEOUT);
+        let shutdown = Driver::of(&domain).shut_down_at_exit(exiting_thread, EXIT_TIMEOUT);
         Some((Arc::clone(context), domain, shutdown))
     };
     let stopping: Vec<_> = clients.iter().filter_map(stop).collect();
@@ -116,7 +121,7 @@ fn leave_all(clients: &[(Arc<NodeContext>, Threads)], exiting_thread: usize, dea
 fn leave(context: &NodeContext, domain: &Domain, shutdown: &GracefulShutdown, deadline: Instant) {
     // The runtime that normally runs the timers may be blocked.
     let is_refusing = wait_until(deadline, || {
-        domain.on_deadline(domain.now());
+        Driver::of(domain).on_deadline(Driver::of(domain).now());
         shutdown.refuses_all_requests()
     });
 

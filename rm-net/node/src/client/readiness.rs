@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
+use rm_core::driver::Driver;
 use rm_core::runtime::AcquireError;
 use rm_process::{ProcessLocal, Unpoisoned as _};
 use tokio::sync::watch;
@@ -50,7 +51,7 @@ impl Client {
             ClientBackend::InProcess(_) => self.is_connected(),
         };
         let outcome = is_connected.then_some(()).ok_or(ConnectError::Closed);
-        self.domain.delay_at_exit(outcome).await
+        Driver::of(&self.domain).delay_at_exit(outcome).await
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use rm_core::driver::Driver;
 use rm_core::runtime::ShutdownReport;
 
 use super::{Client, ClientBackend};
@@ -20,7 +21,7 @@ impl Client {
     /// stay cached.
     pub async fn return_idle_credit(&self, within: Duration) -> bool {
         let ClientBackend::Network(sessions) = &self.backend else {
-            return self.domain.return_idle();
+            return Driver::of(&self.domain).return_idle();
         };
         let returned = sessions.context.return_idle_credit(within);
         let returned = sessions.context.executor.process().confine(returned).await;
@@ -44,7 +45,9 @@ impl Client {
     /// future is dropped.
     pub async fn shut_down_gracefully(&self, within: Duration) -> ShutdownReport {
         let started = Instant::now();
-        let mut report = self.domain.shut_down_after_holders(within).await;
+        let mut report = Driver::of(&self.domain)
+            .shut_down_after_holders(within)
+            .await;
 
         // The domain is complete as soon as it has queued its returns.
         if report.is_complete && matches!(self.backend, ClientBackend::Network(_)) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use rm_core::driver::Driver;
 use rm_core::id::PeerId;
 use rm_core::runtime::Host as _;
 
@@ -19,7 +20,10 @@ impl NodeContext {
         let mut awaited = BTreeMap::new();
         let mut is_queued = false;
         loop {
-            is_queued = is_queued || self.domain().is_none_or(|domain| domain.return_idle());
+            is_queued = is_queued
+                || self
+                    .domain()
+                    .is_none_or(|domain| Driver::of(&domain).return_idle());
             if is_queued && self.has_all_sessions() && self.is_acknowledged(&mut awaited) {
                 return true;
             }
@@ -37,7 +41,9 @@ impl NodeContext {
     /// session has sent its claims.
     fn has_all_sessions(&self) -> bool {
         let has_never_connected = self.node_state.borrower.last_number() == 0;
-        let is_claiming = self.domain().is_some_and(|domain| domain.is_claiming());
+        let is_claiming = self
+            .domain()
+            .is_some_and(|domain| Driver::of(&domain).is_claiming());
         has_never_connected || (self.has_session() && !is_claiming)
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rm_core::driver::Driver;
 use rm_core::runtime::{Domain, Role};
 
 use crate::context::domain::{self, DomainLimits, TRY_LIMIT};
@@ -34,10 +35,13 @@ pub(crate) fn start(types: &TypeList, name: &str, threads: Threads) -> (Arc<Node
 
     let maintained = Arc::clone(&context);
     maintenance::run(&context, move || {
-        if let Some(domain) = maintained.domain().filter(Domain::needs_epoch) {
+        if let Some(domain) = maintained
+            .domain()
+            .filter(|domain| Driver::of(domain).needs_epoch())
+        {
             let next = maintained.node_state.epoch() + 1;
             maintained.node_state.set_epoch(next);
-            domain.on_epoch(next);
+            Driver::of(&domain).on_epoch(next);
         }
     });
 

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::time::Time;
 
 use crate::context::NodeContext;
@@ -80,23 +81,23 @@ impl Service {
             let Some(domain) = context.domain() else {
                 return;
             };
-            let now = domain.now();
-            domain.on_deadline(now);
+            let now = Driver::of(&domain).now();
+            Driver::of(&domain).on_deadline(now);
 
             let sweep_at = next_sweep.get_or_insert(now.after(pause));
-            if pause > SWEEP && !domain.may_delay_sweep() {
+            if pause > SWEEP && !Driver::of(&domain).may_delay_sweep() {
                 pause = SWEEP;
                 *sweep_at = now.after(pause).min(*sweep_at);
             }
             if now >= *sweep_at {
-                let is_busy = domain.sweep_once();
+                let is_busy = Driver::of(&domain).sweep_once();
                 periodic_maintenance();
                 pause = if is_busy { SWEEP } else { 2 * pause }.min(pause_max);
                 *sweep_at = now.after(pause);
             }
 
-            let deadline = domain.next_deadline().unwrap_or(Time::MAX);
-            let now = domain.now();
+            let deadline = Driver::of(&domain).next_deadline().unwrap_or(Time::MAX);
+            let now = Driver::of(&domain).now();
             drop(domain);
             let pause = sleep_for(deadline.since(now)).min(sweep_at.since(now));
             tokio::select! {
@@ -111,11 +112,11 @@ impl Drop for Service {
     fn drop(&mut self) {
         // The domain no longer exists if the task ended because the domain was unused.
         if let Some(domain) = self.0.domain() {
-            domain.return_values();
+            Driver::of(&domain).return_values();
 
             // Another thread may still work under a guard, and learns of its loss only later.
             if self.0.client.get().is_some() && self.0.has_guard(&domain) {
-                domain.return_idle();
+                Driver::of(&domain).return_idle();
                 self.0.peers.all().iter().for_each(|peer| peer.write_last());
             } else {
                 self.0.leave();

@@ -11,6 +11,7 @@ use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::{fmt, io};
 
+use rm_core::driver::Driver;
 use rm_core::id::{PeerId, ResourceKey, TypeId};
 use rm_core::item::Item;
 use rm_core::message::Message;
@@ -102,7 +103,9 @@ impl Proxy {
                 return Ok(());
             }
         }
-        domain.deliver(from, item).map_err(|why| why.to_string())
+        Driver::of(domain)
+            .deliver(from, item)
+            .map_err(|why| why.to_string())
     }
 
     /// Returns the deferred messages, for a successor.
@@ -138,13 +141,13 @@ impl Promise {
     #[must_use]
     pub fn backed_until(&self) -> Option<Time> {
         let (type_id, key) = &self.resource;
-        let Some(loan) = self.domain.borrowed_loan(*type_id, key) else {
+        let Some(loan) = Driver::of(&self.domain).borrowed_loan(*type_id, key) else {
             // Either the guard is lost, or its mode needs no credit.
             return Some(Time::MAX);
         };
 
         // The relay may already have replaced a lost loan, so the IDs must match.
-        self.proxy.relay.upgrade()?.lent_until(*type_id, key, loan)
+        Driver::of(&self.proxy.relay.upgrade()?).lent_until(*type_id, key, loan)
     }
 
     /// Returns the operator and the reason if the lock has been revoked. The caller must then get no
@@ -179,7 +182,7 @@ impl Drop for Promise {
             return;
         }
         for (from, item) in promised.remove().deferred {
-            if let Err(why) = self.domain.deliver(from, item) {
+            if let Err(why) = Driver::of(&self.domain).deliver(from, item) {
                 tracing::error!(target: LOG_TARGET, %why, "a deferred message is invalid");
             }
         }

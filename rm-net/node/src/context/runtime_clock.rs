@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::id::{PeerId, ResourceKey, TypeId};
 use rm_core::item::Item;
 use rm_core::runtime::{Host, Observation, ObserveAt};
@@ -86,10 +87,12 @@ impl RuntimeTimer {
     fn fire(&self) -> Option<Duration> {
         let domain = self.0.context.domain()?;
         let now = self.0.now();
-        domain.on_deadline(now);
+        Driver::of(&domain).on_deadline(now);
 
         // A saturated deadline means no limit. A paused clock would skip ahead to it.
-        let next = domain.next_deadline().filter(|&next| next < Time::MAX);
+        let next = Driver::of(&domain)
+            .next_deadline()
+            .filter(|&next| next < Time::MAX);
         Some(next.map_or(Duration::MAX, |next| next.since(now)))
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::access::{Access, NeededRights};
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::modes::{DeclaredType, TypeDescription};
@@ -284,7 +285,7 @@ impl AnyMode {
                 former.restore::<DlmType>(domain.resource(name), |capital| mode.level(capital))
             }
             Self::Declared(declared, mode) => {
-                let resource = domain.resource_of(declared.id(), name);
+                let resource = Driver::of(domain).resource_of(declared.id(), name);
                 former.restore::<DeclaredType>(resource, |_| declared.level(mode))
             }
             Self::Units(units) => {

@@ -5,6 +5,8 @@
 
 use std::time::{Duration, Instant};
 
+use rm_core::driver::Driver;
+
 use super::Node;
 
 /// How long the debtors may make no progress before the recall stops waiting for them.
@@ -31,7 +33,7 @@ impl Node {
     /// Sends the recalls as fast as the debtors read them.
     async fn send_idle_recalls(&self) {
         let mut debtors = self.context.peers.all();
-        for () in self.domain.recall_idle() {
+        for () in Driver::of(&self.domain).recall_idle() {
             let started = Instant::now();
             while !debtors.iter().all(|debtor| debtor.has_room()) {
                 if started.elapsed() >= PROGRESS_TIMEOUT {

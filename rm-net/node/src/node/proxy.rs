@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use rm_core::driver::{Driver, SavedDomain};
 use rm_core::item::Item;
 use rm_core::message::Message;
-use rm_core::runtime::SavedDomain;
 use rm_process::Unpoisoned as _;
 use rm_protocol::session::{DebtorSession, Ticket};
 
@@ -100,7 +100,7 @@ fn restore<R>(
 
     // Until the holds are restored, their credit is cached, and a recall would return it.
     let recalls = take_recalls(&mut handover.domain);
-    if !domain.load(&handover.domain) {
+    if !Driver::of(domain).load(&handover.domain) {
         return None;
     }
     let holds = restore_holds(client, &saved.callers)?;

@@ -11,11 +11,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_core::driver::{Driver, SavedDomain};
 use rm_core::id::{Incarnation, NodeId, TypeId};
 use rm_core::item::Capital;
 use rm_core::lease::BadLease;
 use rm_core::resource::FIRST_CUSTOM_ID;
-use rm_core::runtime::{Domain, SavedDomain};
+use rm_core::runtime::Domain;
 use rm_core::view::RootId;
 use rm_process::Unpoisoned as _;
 use rm_protocol::session::{DebtorSession, Session, Ticket};
@@ -68,12 +69,12 @@ impl Node {
     pub(crate) async fn recall_idle_loans(&self) {
         let is_all_back = || {
             let creditors = self.context.peers.all().into_iter();
-            let lent = creditors.filter(|peer| !self.domain.stop_lending(peer.id));
+            let lent = creditors.filter(|peer| !Driver::of(&self.domain).stop_lending(peer.id));
             let is_all_back = lent.count() == 0;
             self.context.lease_review.notify_one();
             // Other hosts need not wait for the successor to get this credit.
-            self.domain.return_idle();
-            is_all_back && !self.domain.is_claiming()
+            Driver::of(&self.domain).return_idle();
+            is_all_back && !Driver::of(&self.domain).is_claiming()
         };
         let executor = &self.context.executor;
         while !is_all_back() {
@@ -156,7 +157,7 @@ async fn stop_and_save(domain: &Domain, cluster: &ClusterSessions) -> Option<Han
 /// Returns the state of a relay whose sessions have stopped, if the state can be continued.
 fn save(domain: &Domain, cluster: &ClusterSessions, peers: &[Arc<Peer>]) -> Option<Handover> {
     // Saving the domain stops it. A session that was saved earlier could lack its last messages.
-    let (context, resources) = (cluster.context(), domain.save()?);
+    let (context, resources) = (cluster.context(), Driver::of(domain).save()?);
 
     let (mut creditors, mut debtors) = (Vec::new(), Vec::new());
     for peer in peers.iter().filter(|it| context.peers.get(it.id).is_some()) {
@@ -231,7 +232,7 @@ pub(super) fn restore(
     let debtors = handover.debtors.into_iter().map(|it| server.restore(it));
     let debtors = debtors.collect::<Option<Vec<_>>>();
     let debtors = debtors.ok_or(RestoreError::ClientLease)?;
-    if !domain.load(&handover.domain) {
+    if !Driver::of(domain).load(&handover.domain) {
         return Err(RestoreError::Resources);
     }
 
@@ -290,17 +291,17 @@ fn check_types(
     saved: &SavedPeer,
     resources: &SavedDomain,
 ) -> Result<(), RestoreError> {
-    if let Some(type_id) = domain.missing_type(resources) {
+    if let Some(type_id) = Driver::of(domain).missing_type(resources) {
         return Err(RestoreError::MissingType(type_id));
     }
 
-    let capitals = domain.capitals();
+    let capitals = Driver::of(domain).capitals();
     let announced = saved.session.hello.capitals.iter();
     for &Capital { type_id, .. } in announced.filter(|capital| !capitals.contains(capital)) {
         // A saved resource may omit the default capital, and a creditor may rely on the hello.
         let is_used = (resources.entries.iter()).any(|(_, item)| item.type_id == type_id);
         let is_restated = type_id >= FIRST_CUSTOM_ID && saved.session.welcome.checks_capitals;
-        if domain.knows_type(type_id) && (is_used || !is_restated) {
+        if Driver::of(domain).knows_type(type_id) && (is_used || !is_restated) {
             return Err(RestoreError::ChangedType(type_id));
         }
     }

@@ -28,6 +28,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::id::PeerId;
 use rm_core::message::Message;
 use rm_core::time::Time;
@@ -305,7 +306,7 @@ impl Handler for DirectHandler<'_> {
                 if matches!(item.message, Message::Grant(_)) {
                     self.direct.control().mode.pattern.on_grant();
                 }
-                result = domain.deliver(self.peer, item).and(result);
+                result = Driver::of(domain).deliver(self.peer, item).and(result);
             }
         }
         result.map_err(|violation| violation.to_string())

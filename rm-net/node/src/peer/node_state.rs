@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Arc, OnceLock, RwLock};
 
 use rm_core::access::Identity;
+use rm_core::driver::Driver;
 use rm_core::id::Stamp;
 use rm_core::lease::LeaseTerms;
 use rm_core::runtime::{Domain, WeakDomain};
@@ -148,14 +149,14 @@ impl SharedNodeState {
     /// Advances the service time to `stamp`, which comes from a packet header.
     pub(crate) fn observe(&self, stamp: Stamp) {
         if let Some(domain) = self.domain() {
-            domain.observe_stamp(stamp.min(STAMP_MAX));
+            Driver::of(&domain).observe_stamp(stamp.min(STAMP_MAX));
         }
     }
 
     /// Adopts the current service time of a creditor.
     pub(crate) fn follow(&self, time: Stamp) {
         if let Some(domain) = self.domain() {
-            domain.follow_stamp(time);
+            Driver::of(&domain).follow_stamp(time);
         }
     }
 
@@ -200,7 +201,7 @@ impl SharedNodeState {
         let longest = LeaseTerms::wait(terms.length());
         match self
             .domain()
-            .map(|domain| domain.lease_for(debtor.id, longest))
+            .map(|domain| Driver::of(&domain).lease_for(debtor.id, longest))
         {
             Some(None) => Membership::Good,
             Some(Some(duration)) => Membership::Within(duration),
@@ -232,8 +233,11 @@ impl SharedNodeState {
                 | Body::RenewIdle { .. }
                 | Body::RenewAck { .. },
                 Some(domain),
-            ) => (domain.current_stamp(), stamp_now().as_nanos().max(1)),
-            (_, Some(domain)) => (domain.stamps().highest(), 0),
+            ) => (
+                Driver::of(&domain).current_stamp(),
+                stamp_now().as_nanos().max(1),
+            ),
+            (_, Some(domain)) => (Driver::of(&domain).stamps().highest(), 0),
         };
         Packet {
             epoch,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::access::Identity;
+use rm_core::driver::Driver;
 use rm_core::runtime::Domain;
 use rm_protocol::session::TerminationReason;
 use rm_protocol::session::packet::Hello;
@@ -55,7 +56,7 @@ pub(super) fn log_reclaim(domain: &Domain, peer: &Peer, why: &TerminationReason)
     let mut locks = 0;
     let mut blocked_requests = 0;
     let mut named = Vec::new();
-    domain.each_lent_to(peer.id, |key, waiting| {
+    Driver::of(domain).each_lent_to(peer.id, |key, waiting| {
         locks += 1_u64;
         blocked_requests += waiting;
         if waiting > 0 || named.len() < NAMES_MAX {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use rm_core::driver::Driver;
 use rm_core::inspect::NodeRole;
 use rm_core::runtime::Host as _;
 use rm_process::Unpoisoned as _;
@@ -56,7 +57,7 @@ impl Server {
         // cluster coordinator.
         let is_standalone = matches!(*self.notes(), LoanNotes::Disk(_));
         if is_standalone
-            && domain.needs_epoch()
+            && Driver::of(&domain).needs_epoch()
             && let Err(error) = self.raise_epoch(self.context.node_state.epoch())
         {
             tracing::error!(target: LOG_TARGET, %error, "cannot write the next epoch");

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::inspect::{
     CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, NodeState, WARNINGS_MAX,
 };
@@ -109,7 +110,7 @@ impl Server {
     /// Fills in the state of a relay, for which its creditor takes the place of the coordinator.
     fn describe_relay(&self, members: &mut MembersView, refusals: &[ConnectError]) {
         let domain = self.context.domain();
-        members.good_for = domain.and_then(|domain| domain.valid_for());
+        members.good_for = domain.and_then(|domain| Driver::of(&domain).valid_for());
 
         // A relay that cannot follow its service grants nothing, even under a valid lease.
         let is_stranded = |error: &ConnectError| matches!(error, ConnectError::LowerEpoch { .. });

@@ -6,6 +6,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::id::{NodeId, PeerId, ResourceKey, TypeId};
 use rm_core::inspect::{
@@ -255,7 +256,7 @@ impl Server {
         type_id: TypeId,
         key: &ResourceKey,
     ) -> Option<(ResourceView, Debtors)> {
-        let (mut view, loans) = domain.show(type_id, key, &|id| self.name_of(id))?;
+        let (mut view, loans) = Driver::of(domain).show(type_id, key, &|id| self.name_of(id))?;
         self.label_unclaimed(&mut view);
         let debtors = self.add_session_details(&mut view, loans);
         Some((view, debtors))
@@ -269,7 +270,7 @@ impl Server {
         view: &ResourceView,
         debtors: &[Arc<Peer>],
     ) -> Vec<Arc<Peer>> {
-        let mut waiters = domain.waiters(view.type_id, &view.key);
+        let mut waiters = Driver::of(domain).waiters(view.type_id, &view.key);
         for debtor in debtors {
             waiters.remove(&debtor.id);
         }

@@ -12,6 +12,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::runtime::Host as _;
 use rm_core::time::Time;
 use rm_protocol::coordination::EPOCH_MARGIN;
@@ -108,7 +109,7 @@ impl Server {
             for change in changes.iter() {
                 if let (NameChange::Add(name), Some(domain)) = (change, &domain) {
                     first.on_synced(name);
-                    domain.resume(COUNTER_TYPE, name);
+                    Driver::of(domain).resume(COUNTER_TYPE, name);
                 }
             }
         }
@@ -174,7 +175,7 @@ impl Server {
         self.notes().store()?.abandon_counters()?;
         let first = self.context.first_loans.get();
         if let Some((first, domain)) = first.zip(self.context.domain()) {
-            first.abandon(|| domain.doubt_values());
+            first.abandon(|| Driver::of(&domain).doubt_values());
             self.resume_all();
         }
         Ok(())

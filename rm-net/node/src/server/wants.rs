@@ -8,6 +8,7 @@
 
 use std::sync::Mutex;
 
+use rm_core::driver::Driver;
 use rm_core::item::Item;
 use rm_core::message::Message;
 use rm_core::runtime::{Domain, Host as _, Quota};
@@ -36,14 +37,17 @@ impl Server {
 
         // Count the want against both quotas even if one is full, because a denial decrements both.
         let limit = if borrows { SESSION_WANTS_MAX } else { 0 };
-        let fits_session = self.take_quota(&peer.wants, limit, || domain.wants_of(peer.id));
-        let fits_node = self.take_quota(&self.context.wants, self.wants_max, || domain.wants());
+        let fits_session =
+            self.take_quota(&peer.wants, limit, || Driver::of(domain).wants_of(peer.id));
+        let fits_node = self.take_quota(&self.context.wants, self.wants_max, || {
+            Driver::of(domain).wants()
+        });
 
         if borrows && !fits_session {
-            domain.warn_of_limit(peer.id, "waiting requests of one session", limit);
+            Driver::of(domain).warn_of_limit(peer.id, "waiting requests of one session", limit);
         }
         if !fits_node {
-            domain.warn_of_limit(peer.id, "wants-max", self.wants_max);
+            Driver::of(domain).warn_of_limit(peer.id, "wants-max", self.wants_max);
         }
         fits_session && fits_node
     }

@@ -5,6 +5,7 @@
 
 use core::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::runtime::Domain;
 use rm_core::time::Time;
 
@@ -33,9 +34,10 @@ pub(crate) struct HeapTrimmer {
 impl HeapTrimmer {
     /// Records the state of `domain` in the view `epoch`, and trims the heap if that is due.
     pub(crate) fn observe(&mut self, domain: &Domain, epoch: u32, lease: Duration) {
-        let memory = domain.resource_count() + (LIVE_WEIGHT - 1) * domain.live_count();
+        let memory = Driver::of(domain).resource_count()
+            + (LIVE_WEIGHT - 1) * Driver::of(domain).live_count();
         let has_shrunk = self.has_shrunk(memory);
-        let has_settled = self.has_settled(domain.now(), epoch, lease);
+        let has_settled = self.has_settled(Driver::of(domain).now(), epoch, lease);
         if has_shrunk || has_settled {
             trim();
         }

@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
+use rm_core::driver::Driver;
 use rm_core::id::PeerId;
 use rm_core::lease::LeaseTerms;
 use rm_core::view::{RootId, View};
@@ -436,7 +437,7 @@ impl ClusterSessions {
 
         // Set the epoch first, so that later claims and requests carry the new epoch.
         self.context.node_state.enter_view(view);
-        if domain.adopt(view).is_some() {
+        if Driver::of(&domain).adopt(view).is_some() {
             tracing::info!(target: LOG_TARGET, %view, "adopted a new cluster view");
             // Until a relay's next review, each moved loan limits the leases of all its debtors.
             self.context.lease_review.notify_one();
@@ -523,7 +524,7 @@ impl Drop for EndOfSessions<'_> {
         if let Some(client) = self.0.context.client.get() {
             client.release_state_file(|| {
                 if let Some(domain) = self.0.context.domain() {
-                    domain.return_values();
+                    Driver::of(&domain).return_values();
                 }
                 self.0.context.node_state.end_leases();
             });

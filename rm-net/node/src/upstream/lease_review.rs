@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::lease::LEASE_DEFAULT;
 
 use crate::context::NodeContext;
@@ -13,7 +14,7 @@ const INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// Reviews the relay's leases periodically and on request, until the relay stops.
 pub(super) async fn run(context: Arc<NodeContext>) {
     while let Some(domain) = context.domain() {
-        if domain.review_leases() {
+        if Driver::of(&domain).review_leases() {
             // Answer the renewals that a failing lease has held back.
             context.peers.all().iter().for_each(|peer| peer.flush());
         }

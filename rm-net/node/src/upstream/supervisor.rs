@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::access::Identity;
+use rm_core::driver::Driver;
 use rm_core::id::{Boot, Incarnation, PeerId};
 use rm_core::runtime::Host as _;
 use rm_core::view::{RootId, View};
@@ -457,7 +458,7 @@ impl Supervisor {
             reg: self.member.as_ref().map_or(0, |member| member.root.reg),
             capitals: context
                 .domain()
-                .map_or_else(Vec::new, |domain| domain.capitals()),
+                .map_or_else(Vec::new, |domain| Driver::of(&domain).capitals()),
             window: WINDOW,
             patience: ATTEMPT,
         };

@@ -10,12 +10,15 @@ mod session;
 
 use core::time::Duration;
 
+use rm_core::driver::Driver;
+
 pub use self::connectivity::{Connectivity, Outage};
 use self::prefetches::Prefetches;
 pub use self::relay_wait::{CreditorKind, Debtors, RelayWait};
 pub use self::session::{BorrowerSession, Renewal};
+use rm_core::driver::Prefetch;
 use rm_core::item::Item;
-use rm_core::runtime::{Domain, Prefetch};
+use rm_core::runtime::Domain;
 use rm_core::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
 use rm_core::time::Time;
 use rm_core::view::{Member, RootId, View};
@@ -118,7 +121,7 @@ impl Borrower {
     /// Permanently invalidates all borrowed credit. Without a domain, no guard exists.
     pub fn end_leases(&self, domain: Option<&Domain>) {
         if let Some(domain) = domain {
-            domain.end_leases();
+            Driver::of(domain).end_leases();
         }
         // Release pairs with the acquire in `bye`.
         self.has_ended_leases.store(true, Ordering::Release);

@@ -40,7 +40,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rm_core::driver::OwnList;
+use rm_core::driver::{Driver, OwnList};
 use rm_core::handover::history::History;
 use rm_core::handover::lists::{BorrowerEntries, ListCopies};
 use rm_core::handover::pseudo_debtors::PseudoDebtors;
@@ -168,7 +168,7 @@ impl Lender {
     #[must_use]
     pub fn new(me: RootId, domain: &Domain) -> Self {
         Self {
-            own_list: domain.list_borrowers(),
+            own_list: Driver::of(domain).list_borrowers(),
             ..Self::standalone(me, domain)
         }
     }
@@ -178,8 +178,8 @@ impl Lender {
     #[must_use]
     pub fn standalone(me: RootId, domain: &Domain) -> Self {
         let history = History::new(me);
-        domain.set_term(&history);
-        domain.with_limits(Limits::expect_views);
+        Driver::of(domain).set_term(&history);
+        Driver::of(domain).with_limits(Limits::expect_views);
         Self {
             me,
             domain: domain.downgrade(),
@@ -299,8 +299,8 @@ impl Lender {
         self.detours.adopt(view);
 
         // From here on, the domain does not create resources that belong to another root.
-        domain.set_term(&self.history);
-        domain.on_epoch(view.epoch());
+        Driver::of(&domain).set_term(&self.history);
+        Driver::of(&domain).on_epoch(view.epoch());
 
         // The report proves to the other members that this one has stopped serving the moved
         // resources, so their ledgers must leave the domain first.
@@ -308,12 +308,13 @@ impl Lender {
         let is_mine = |type_id, key: &ResourceKey| view.root_id(type_id, key) == Some(me);
         self.reassign_copies(view);
         self.move_to_copies(&domain, view, &is_mine, former, frozen);
-        domain.with_limits(|limits| limits.adopt(me, view));
+        Driver::of(&domain).with_limits(|limits| limits.adopt(me, view));
         self.report(now, &domain, view);
 
         // The new view starts without a borrower list, so no grant has to wait for one.
-        let unblocked = (self.own_list.lock()).adopt(domain.host(), view.lease().length());
-        domain.flush(unblocked);
+        let unblocked =
+            (self.own_list.lock()).adopt(Driver::of(&domain).host(), view.lease().length());
+        Driver::of(&domain).flush(unblocked);
 
         self.activate(now);
         Adopted::Present
@@ -412,7 +413,7 @@ impl Lender {
     pub fn on_good_until(&mut self, now: Time, until: Time) {
         self.good_until = until;
         if let Some(domain) = self.domain.upgrade().filter(|_| !self.is_over) {
-            domain.set_good_until(now, until);
+            Driver::of(&domain).set_good_until(now, until);
             self.activate(now);
         }
     }
@@ -441,7 +442,7 @@ impl Lender {
 
         // Until all ledgers are restored, more loans may still be assigned to any pseudo debtor.
         if self.pending.is_none() {
-            domain.on_debtors_down(self.pseudo_debtors.take_expired(now));
+            Driver::of(&domain).on_debtors_down(self.pseudo_debtors.take_expired(now));
         }
         self.activate(now);
     }

@@ -8,8 +8,8 @@
 //! `docs/internals/recovery.md`.
 //!
 //! The lender and the borrower perform no I/O and read no clock of their own. They call the node's
-//! [`Domain`](rm_core::runtime::Domain), which locks the mutexes of its resources. Their logic is in
-//! this module and in [`owner`](rm_core::owner).
+//! [`Domain`](rm_core::runtime::Domain), which locks the mutexes of its resources. Their logic is
+//! in this module and in [`owner`](rm_core::owner).
 
 pub mod borrower;
 mod borrowers;

@@ -69,7 +69,7 @@ pub enum Membership {
     /// The creditor is a confirmed member and is the root of the credit that it lends.
     Good,
     /// The creditor lends credit that it has borrowed. Contains the time left on its own lease, by
-    /// its local clock ([`Domain::valid_for`](rm_core::runtime::Domain::valid_for)). The leases that
+    /// its local clock ([`Driver::valid_for`](rm_core::driver::Driver::valid_for)). The leases that
     /// it grants must not be longer.
     Within(Duration),
     /// The creditor may have been evicted, or has no session with its own creditor. It answers no

@@ -63,7 +63,7 @@ pub struct DebtorConfig {
     /// The creditor's expected registration number, or 0 to accept any.
     pub reg: u64,
     /// The total credit per resource that the debtor defines for each of its resource types
-    /// ([`Domain::capitals`](rm_core::runtime::Domain::capitals)).
+    /// ([`Driver::capitals`](rm_core::driver::Driver::capitals)).
     pub capitals: Vec<Capital>,
     /// The limit on messages that the creditor has not yet acknowledged.
     pub window: Window,

@@ -5,9 +5,10 @@
 //!
 //! A session connects a *debtor*, which borrows credit, to a *creditor*, which lends it. It carries
 //! credit messages in both directions, in order and exactly once ([`sequence`]). One lease covers
-//! all credit lent over the session ([`lease`](rm_core::lease)). [`DebtorSession`] and [`CreditorSession`]
-//! implement the two sides, and [`CreditorSessions`] decides which sessions to admit. All three are
-//! pure state machines that take the time as an input and return their effects as data.
+//! all credit lent over the session ([`lease`](rm_core::lease)). [`DebtorSession`] and
+//! [`CreditorSession`] implement the two sides, and [`CreditorSessions`] decides which sessions to
+//! admit. All three are pure state machines that take the time as an input and return their effects
+//! as data.
 //!
 //! The debtor sends a `Hello` packet and receives a `Welcome`. It then renews the lease immediately
 //! and after every quarter of the lease duration. Each answered renewal extends the lease. If the

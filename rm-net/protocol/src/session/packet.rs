@@ -337,8 +337,8 @@ pub struct Welcome {
     pub next_expected: u64,
     /// The session's lease duration `L`, in real time.
     pub lease: Duration,
-    /// Whether the creditor checks each [`StatedCapital`](rm_core::item::StatedCapital). This is `true` in every supported
-    /// release, but can be `false` in a saved session.
+    /// Whether the creditor checks each [`StatedCapital`](rm_core::item::StatedCapital). This is
+    /// `true` in every supported release, but can be `false` in a saved session.
     pub checks_capitals: bool,
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::fake::FakeNetwork;
 use rm_core::id::{Boot, Incarnation, NodeId, PeerId};
 use rm_core::item::Item;
@@ -163,23 +164,28 @@ impl Net {
         let domain = (self.register)(domain);
         if node > 0 {
             let lease = Arc::new(LeaseDeadline::until(Time::MAX));
-            domain.on_creditor_up(self.links[node - 1].up, lease);
+            Driver::of(&domain).on_creditor_up(self.links[node - 1].up, lease);
         }
         domain
     }
 
     /// Hands the state of a relay without local requests over to a new process.
     pub(super) fn restart(&mut self, relay: usize) {
-        let saved = self.nodes[relay].save().expect("no claim is pending");
+        let saved = Driver::of(&self.nodes[relay])
+            .save()
+            .expect("no claim is pending");
 
         let successor = self.start_node(relay);
         let debtors = self.links.iter().filter(|link| link.creditor == relay);
         for link in debtors.clone() {
-            successor.on_debtor_unresponsive(link.down);
+            Driver::of(&successor).on_debtor_unresponsive(link.down);
         }
-        assert!(successor.load(&saved), "the saved state is valid");
+        assert!(
+            Driver::of(&successor).load(&saved),
+            "the saved state is valid"
+        );
         for link in debtors {
-            successor.on_debtor_heard(link.down);
+            Driver::of(&successor).on_debtor_heard(link.down);
         }
         self.nodes[relay] = successor;
     }
@@ -197,7 +203,7 @@ impl Net {
     pub(super) fn pause(&self, duration: Duration) {
         self.network.clock.advance(duration);
         for node in &self.nodes {
-            node.on_deadline(self.now());
+            Driver::of(node).on_deadline(self.now());
         }
     }
 
@@ -209,7 +215,7 @@ impl Net {
     /// Delivers `item`, which was sent to `peer`.
     pub(super) fn deliver(&self, peer: PeerId, item: Item) {
         let (to, from) = self.network.address(peer).expect("no session ends");
-        let outcome = self.nodes[to].deliver(from, item);
+        let outcome = Driver::of(&self.nodes[to]).deliver(from, item);
         outcome.expect("no peer misbehaves");
     }
 
@@ -231,7 +237,7 @@ impl Net {
             }
             for (peer, probe) in probes {
                 let (to, from) = self.network.address(peer).expect("no session ends");
-                self.nodes[to].on_probe(from, probe);
+                Driver::of(&self.nodes[to]).on_probe(from, probe);
             }
             self.pause(Duration::ZERO);
         }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::id::{NodeId, ResourceKey};
 use rm_core::inspect::EntryKind;
 use rm_core::resource::ResourceType as _;
@@ -84,7 +85,8 @@ fn server_knows_a_blocker_of_every_waiter() {
     net.ticks(100);
 
     let key = ResourceKey::new(b"slots#16").expect("a valid name");
-    let shown = net.nodes[0].show(SemaphoreType::ID, &key, &|_| (String::new(), NodeId(0)));
+    let shown =
+        Driver::of(&net.nodes[0]).show(SemaphoreType::ID, &key, &|_| (String::new(), NodeId(0)));
     let (view, _) = shown.expect("the server has the semaphore");
     let waiters = Vec::from_iter(view.entries.iter().filter(|it| it.kind == EntryKind::Waits));
     assert!(!waiters.is_empty());

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::message::{Grant, Message};
 use rm_core::runtime::{AcquireError, BlockerKind, Scope};
 use rm_core::testing::random::Random;
@@ -288,7 +289,7 @@ impl Run {
                 let within = Duration::from_secs(3_600);
                 let future = match action % 2 {
                     0 => last.shut_down_gracefully(Scope::Everything, within),
-                    _ => last.shut_down_after_holders(within),
+                    _ => Driver::of(last).shut_down_after_holders(within),
                 };
                 _ = poll(shutdown.insert(Box::pin(future)).as_mut());
                 self.proceed(action, 1);

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use rm_core::driver::Driver;
 use rm_core::id::{NodeId, Order};
 use rm_core::inspect::{Entry, EntryKind};
 use rm_core::resource::ResourceType;
@@ -17,7 +18,7 @@ const TREES: [(&[usize], usize); 2] = [(&[0, 0, 0], 1), (&[0, 0, 0, 1], 4)];
 fn entries(net: &Net, node: usize, kind: EntryKind) -> Vec<Entry> {
     let key = net.slots[node].resource().expect("a valid name").key();
     let no_names = |_| (String::new(), NodeId::default());
-    let shown = net.nodes[node].show(SemaphoreType::ID, key, &no_names);
+    let shown = Driver::of(&net.nodes[node]).show(SemaphoreType::ID, key, &no_names);
     let (mut view, _) = shown.expect("the semaphore is in use");
     view.entries.retain(|entry| entry.kind == kind);
     view.entries

@@ -3,6 +3,7 @@
 
 use core::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::resource::ResourceType;
 
 use super::Extra;
@@ -68,7 +69,7 @@ impl<T: ResourceType> World<T> {
             if let Some(live) = &mut process.live {
                 live.borrower.fake_host.set(process.clock, self.now);
                 if let Some(client) = &live.borrower.relayed {
-                    client.domain.return_idle();
+                    Driver::of(&client.domain).return_idle();
                     (live.borrower).hand_over(process.clock.read(self.now), &mut self.out)?;
                 }
                 live.handles.iter().for_each(|handle| handle.return_spare());

@@ -3,6 +3,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use rm_core::driver::Driver;
 use rm_core::handover::report::Report;
 use rm_core::id::Boot;
 use rm_core::resource::ResourceType;
@@ -252,7 +253,7 @@ impl<T: ResourceType> Live<T> {
 
     pub(super) fn sweep(&mut self, local: Time, out: &mut Outbox) -> Result<(), Fault> {
         self.sweep_at = local.after(LEASE / 4);
-        self.borrower.domain.sweep();
+        Driver::of(&self.borrower.domain).sweep();
         self.borrower.hand_over(local, out)?;
         if let Some(lending) = &mut self.lending {
             if lending.sweep::<T>(local)? {

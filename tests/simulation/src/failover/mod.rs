@@ -3,8 +3,8 @@
 //!
 //! All decisions are made by production code: [`Domain`](rm_core::runtime::Domain),
 //! [`Lender`](rm_protocol::cluster::Lender), `Borrower`, the sessions and
-//! [`Coordination`](rm_protocol::coordination::Coordination). The simulator provides the clocks, the
-//! network, the coordinator's store, the disk of a standalone server, pauses, crashes and the
+//! [`Coordination`](rm_protocol::coordination::Coordination). The simulator provides the clocks,
+//! the network, the coordinator's store, the disk of a standalone server, pauses, crashes and the
 //! callers' workload.
 
 mod callers;

@@ -5,6 +5,7 @@ use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use rm_core::driver::Driver;
 use rm_core::id::{Boot, Incarnation, NodeId, ResourceKey};
 use rm_core::lease::{ClockCheck, LeaseTerms};
 use rm_core::owner::Settings;
@@ -421,7 +422,7 @@ impl<T: ResourceType> Process<T> {
             return now.max(self.paused_until);
         }
         let mut local = live.borrower.next_tick().min(live.sweep_at);
-        let timer = live.borrower.domain.next_deadline();
+        let timer = Driver::of(&live.borrower.domain).next_deadline();
         if timer.is_some_and(|due| due <= live.notify_by) {
             local = local.min(live.notify_by);
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rm_core::command::Force;
+use rm_core::driver::Driver;
 use rm_core::id::LoanId;
 use rm_core::owner::Owner;
 use rm_core::resource::ResourceType;
@@ -44,7 +45,7 @@ impl<T: ResourceType> World<T> {
 
         let local = process.clock.read(self.now);
         lending.fake_host.set(process.clock, self.now);
-        let lent = lending.domain.lent(T::ID, key);
+        let lent = Driver::of(&lending.domain).lent(T::ID, key);
         let root = (!lent.loans.is_empty()).then(|| lending.domain.resource::<T>(key).ok());
         let through = root.flatten().map(|root| root.with_owner(Owner::last_lent));
         lending.lender.on_revoking(local, T::ID, key, &lent);

@@ -1,10 +1,10 @@
 //! Clients that start as `rmctl lock` does, and the checks of the rules for sessions.
 
 use rm_core::credit::Credit as _;
+use rm_core::driver::Prefetch;
 use rm_core::id::NodeId;
 use rm_core::item::Item;
 use rm_core::resource::ResourceType;
-use rm_core::runtime::Prefetch;
 use rm_core::view::RootId;
 use rm_protocol::session::packet::Body;
 

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rm_core::time::Time;
-use rm_net::clock::BootClock;
+use rm_node::clock::BootClock;
 
 pub use self::bystanders::{
     Bystanders, HELLO_TIMEOUT, LEASE, RESOURCES_MAX, WINDOW_ITEMS, undisturbed,

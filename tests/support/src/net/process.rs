@@ -12,6 +12,7 @@ use std::sync::Mutex;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use rm_core::driver::Driver;
 use rm_core::time::Time;
 use rm_net::{AcquireError, Client, Node};
 use rm_rwlock::RwLock;
@@ -355,7 +356,7 @@ async fn use_once() {
     });
     let client = client::connected(builder).await;
     if option.starts_with("persistent") {
-        client.domain().outlive_process();
+        Driver::of(client.domain()).outlive_process();
     }
     drop(client.rw_lock("x").write().await.expect("granted"));
     if option == "uncached" {

@@ -5,6 +5,7 @@ use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::sync::Arc;
 
+use rm_core::driver::Driver;
 use rm_core::fake::FakeHost;
 use rm_core::id::PeerId;
 use rm_core::runtime::{Domain, LeaseDeadline, Role};
@@ -30,7 +31,7 @@ impl Pair {
         let [server, client] = [root("server"), node("client", Role::Debtor)]
             .map(|(domain, host)| (domain.with_type(ByteRangeType::default()), host));
         let lease = Arc::new(LeaseDeadline::until(Time::MAX));
-        client.0.on_creditor_up(PEER, lease);
+        Driver::of(&client.0).on_creditor_up(PEER, lease);
         Self([server, client])
     }
 
@@ -44,7 +45,9 @@ impl Pair {
         for ((sender, host), (receiver, _)) in [(client, server), (server, client)] {
             pass(sender, host, ROUND_TRIP);
             for (_, item) in host.said() {
-                receiver.deliver(PEER, item).expect("the message is valid");
+                Driver::of(receiver)
+                    .deliver(PEER, item)
+                    .expect("the message is valid");
             }
         }
     }

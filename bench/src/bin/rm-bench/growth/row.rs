@@ -6,6 +6,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use rm_core::credit::{Classes, Credit as _, Opaque};
+use rm_core::driver::Driver;
 use rm_core::id::PeerId;
 use rm_core::item::Item;
 use rm_core::message::Message;
@@ -175,7 +176,11 @@ fn time_outs(count: usize) {
 /// for writing. Each session returns its grant immediately, except for an upgradable read's shares.
 fn sessions(count: usize, level: &RwCredit) {
     let (domain, fake_host) = root("root");
-    let deliver = |peer, item| domain.deliver(peer, item).expect("the message is valid");
+    let deliver = |peer, item| {
+        Driver::of(&domain)
+            .deliver(peer, item)
+            .expect("the message is valid")
+    };
     deliver(PeerId(1), want(1, 1, "hot", &RwLockType::default().write()));
     measured(|| {
         for session in (2..).take(count) {
@@ -239,13 +244,13 @@ fn event(count: usize) {
     // Let the sweep compact the idle locks, as it does in a server.
     for _ in 0..(3 * count / 16_384 + 3) {
         fake_host.clock.advance(Duration::from_secs(1));
-        domain.sweep();
+        Driver::of(&domain).sweep();
     }
     let untrusted = PeerId(SESSIONS + 1);
     measured(|| {
-        domain.on_debtor_unresponsive(untrusted);
-        domain.on_debtor_heard(untrusted);
-        domain.on_debtor_down(untrusted);
+        Driver::of(&domain).on_debtor_unresponsive(untrusted);
+        Driver::of(&domain).on_debtor_heard(untrusted);
+        Driver::of(&domain).on_debtor_down(untrusted);
     });
 }
 
@@ -254,7 +259,7 @@ fn lend(domain: &Domain, count: u64) {
     for n in 0..count {
         let session = 1 + n % SESSIONS;
         let item = want(session, n, &format!("lock/{n}"), &RwCredit::READ);
-        domain
+        Driver::of(domain)
             .deliver(PeerId(session), item)
             .expect("the message is valid");
     }
@@ -301,7 +306,7 @@ fn member(count: usize) {
         }
         // Run until all earlier loans have been reclaimed.
         let next = |lender: &Lender| {
-            let times = [lender.next_tick(), joins.next_deadline()];
+            let times = [lender.next_tick(), Driver::of(&joins).next_deadline()];
             times.into_iter().flatten().min()
         };
         while let Some(next) = next(&lenders[1]) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::id::{NodeId, PeerId, ResourceKey};
 use rm_core::runtime::{Acquire, Ask, Domain, Handle, Held, Role};
 use rm_core::time::Time;
@@ -82,7 +83,7 @@ impl Client {
 
     /// Returns `true` if the roots of the view `epoch` have answered all claims.
     pub(super) fn has_claimed(&self, epoch: u32) -> bool {
-        self.epoch() == epoch && !self.domain.is_claiming()
+        self.epoch() == epoch && !Driver::of(&self.domain).is_claiming()
     }
 
     fn epoch(&self) -> u32 {
@@ -90,7 +91,7 @@ impl Client {
     }
 
     fn adopt(&mut self, view: &Arc<View>, now: Time) {
-        if self.domain.adopt(view).is_none() {
+        if Driver::of(&self.domain).adopt(view).is_none() {
             return;
         }
 
@@ -138,7 +139,7 @@ impl Client {
         if now < self.due {
             return;
         }
-        self.domain.on_deadline(now);
+        Driver::of(&self.domain).on_deadline(now);
         self.poll_requests();
 
         for (peer, output) in self.host.take() {
@@ -174,7 +175,7 @@ impl Client {
             .values()
             .filter_map(|member| member.session.next_tick());
         self.due = ticks
-            .chain(self.domain.next_deadline())
+            .chain(Driver::of(&self.domain).next_deadline())
             .min()
             .unwrap_or(Time::MAX);
     }
@@ -197,7 +198,9 @@ impl MemberSession {
         for effect in effects.drain() {
             match effect {
                 SessionEffect::Deliver(item) => {
-                    domain.deliver(rules.peer, item).expect("a valid message");
+                    Driver::of(domain)
+                        .deliver(rules.peer, item)
+                        .expect("a valid message");
                 }
                 SessionEffect::Extended { deadline } => {
                     let is_first = rules.establish(domain, Some(id), deadline);

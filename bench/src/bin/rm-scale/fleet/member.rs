@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rm_core::driver::Driver;
 use rm_core::id::{Boot, PeerId};
 use rm_core::lease::LeaseTerms;
 use rm_core::runtime::{Domain, Role};
@@ -107,12 +108,14 @@ impl Server {
         for effect in effects.drain() {
             match effect {
                 SessionEffect::Deliver(item) => {
-                    self.domain.deliver(peer, item).expect("a valid message");
+                    Driver::of(&self.domain)
+                        .deliver(peer, item)
+                        .expect("a valid message");
                 }
                 SessionEffect::ClaimsSaid { epoch } => {
                     self.lender.on_claims_said(now, session.party(), epoch);
                 }
-                SessionEffect::Heard => self.domain.on_debtor_heard(peer),
+                SessionEffect::Heard => Driver::of(&self.domain).on_debtor_heard(peer),
                 other => panic!("a healthy session reports {other:?}"),
             }
         }
@@ -125,7 +128,7 @@ impl Server {
         let now = network.now();
         loop {
             self.lender.on_tick(now);
-            self.domain.on_deadline(now);
+            Driver::of(&self.domain).on_deadline(now);
             for id in self.view().members().iter().map(Member::id) {
                 while let Some(body) = self.lender.say(now, id) {
                     self.send(Address::Member(id), body, network);

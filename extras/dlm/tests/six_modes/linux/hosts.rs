@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::fake::FakeNetwork;
 use rm_core::id::{Boot, Incarnation, NodeId};
 use rm_core::runtime::{Domain, DomainSettings, Host, LeaseDeadline, OwnerSettings, Role};
@@ -126,7 +127,7 @@ impl Hosts {
         ));
         if role == Role::Debtor {
             let (up, _) = self.network.connect(node, 0);
-            domain.on_creditor_up(up, Arc::new(LeaseDeadline::until(Time::MAX)));
+            Driver::of(&domain).on_creditor_up(up, Arc::new(LeaseDeadline::until(Time::MAX)));
         }
         self.domains.push(domain.clone());
         domain
@@ -188,7 +189,7 @@ impl Hosts {
         self.network.clock.advance(Duration::from_micros(10));
         let message = self.network.next_message(self.random.pick(&peers));
         let (to, from, item) = message.expect("the peer has a message");
-        self.domains[to]
+        Driver::of(&self.domains[to])
             .deliver(from, item)
             .expect("nodes follow the protocol");
         true
@@ -212,7 +213,7 @@ impl Hosts {
         self.network.clock.advance(duration);
         let now = self.network.now();
         for domain in &self.domains {
-            domain.on_deadline(now);
+            Driver::of(domain).on_deadline(now);
         }
         let mut timers = self.executor.timers.lock().unwrap();
         timers

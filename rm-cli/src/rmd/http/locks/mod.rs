@@ -17,8 +17,8 @@
 //!
 //! The holds belong to a *proxy*: a client within the agent's process that borrows from the agent
 //! like any other. The agent's rules for its debtors therefore protect the callers when the agent
-//! stops, restarts or loses a server. [`ProxyLease`](rm_protocol::session::ProxyLease) has the rest of
-//! the safety argument.
+//! stops, restarts or loses a server. [`ProxyLease`](rm_protocol::session::ProxyLease) has the rest
+//! of the safety argument.
 
 use std::convert::Infallible;
 use std::io;
@@ -30,6 +30,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rm_core::access::Identity;
+use rm_core::driver::Driver;
 use rm_core::lease::LeaseTerms;
 use rm_core::modes::DeclaredType;
 use rm_core::time::Time;
@@ -206,7 +207,7 @@ impl LockListener {
         lease: Duration,
         output: Output,
     ) -> Result<LockServer, Failure> {
-        let declared = declare_tables(&node.domain().describe_types());
+        let declared = declare_tables(&Driver::of(node.domain()).describe_types());
         let mut name = node.status().name;
         name.truncate(
             (0..=240)

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use rm_core::driver::Driver;
 use rm_core::id::BadName;
 use rm_core::lease::{LEASE_MAX, LEASE_MIN};
 use rm_core::runtime::{Domain, Role};
@@ -188,7 +189,11 @@ impl ClientBuilder {
                 let unreachable = ConnectError::Unreachable { endpoints, last };
                 Err(stray_server.unwrap_or(unreachable))
             }
-            ClientPhase::Closed => client.domain.delay_at_exit(Err(ConnectError::Closed)).await,
+            ClientPhase::Closed => {
+                Driver::of(&client.domain)
+                    .delay_at_exit(Err(ConnectError::Closed))
+                    .await
+            }
         }
     }
 

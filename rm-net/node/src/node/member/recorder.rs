@@ -2,8 +2,8 @@
 //!
 //! A member grants nothing until the task has tried to record the member's first view. Later views
 //! are recorded in the background, so that a slow disk never delays a failover. Because the record
-//! may lag, a cluster reset skips [`EPOCH_MARGIN`](rm_protocol::coordination::EPOCH_MARGIN) epochs. A
-//! failed write is logged and retried in full. The failure blocks grants only while the directory
+//! may lag, a cluster reset skips [`EPOCH_MARGIN`](rm_protocol::coordination::EPOCH_MARGIN) epochs.
+//! A failed write is logged and retried in full. The failure blocks grants only while the directory
 //! has no record of any cluster, because after a restart the member would then appear to be new.
 
 use std::io;

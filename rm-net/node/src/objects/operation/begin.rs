@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_process::ProcessBound;
 use rm_rwlock::LockMode;
 use rm_rwlock::all::{LockAllError, LockSpec};
@@ -143,7 +144,7 @@ impl OperationRequest {
     /// Panics in a tokio task. Await the request there, or call this method in `spawn_blocking`.
     #[track_caller]
     pub fn blocking(self) -> Result<Operation, BeginError> {
-        self.client.domain().assert_may_block();
+        Driver::of(self.client.domain()).assert_may_block();
         rm_core::runtime::block_on(self.begin())
     }
 

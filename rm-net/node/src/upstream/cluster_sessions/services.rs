@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::runtime::Host as _;
 use rm_core::time::Time;
 use rm_core::view::{RootId, Silence, SurveyVerdict, View};
@@ -300,7 +301,7 @@ impl ClusterSessions {
 
     fn give_up_loans(&self, reason: &str) {
         if let Some(domain) = self.context.domain() {
-            domain.give_up_loans(&reason.into());
+            Driver::of(&domain).give_up_loans(&reason.into());
         }
     }
 

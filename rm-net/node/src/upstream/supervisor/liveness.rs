@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::runtime::Host as _;
 use rm_core::time::Time;
 use rm_protocol::session::DebtorSession;
@@ -43,7 +44,7 @@ impl Supervisor {
                     if !self
                         .context
                         .domain()
-                        .is_some_and(|domain| domain.has_waiters())
+                        .is_some_and(|domain| Driver::of(&domain).has_waiters())
                     {
                         break;
                     }

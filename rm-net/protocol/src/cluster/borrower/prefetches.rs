@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use rm_core::runtime::Prefetch;
+use rm_core::driver::Prefetch;
 use rm_core::view::{Member, RootId, View};
 
 /// The least number of members with which a client has sessions. If one of them dies, the other

@@ -8,6 +8,7 @@
 //! stops or loses its only creditor, it *dismisses* all debtors: it asks them to disconnect, and
 //! never renews their leases again.
 
+use rm_core::driver::Driver;
 use rm_core::id::PeerId;
 use rm_core::runtime::Domain;
 
@@ -82,7 +83,7 @@ impl<D> RelayWait<D> {
         }
 
         *self = Self::Withholding;
-        let is_unlent = relay.is_none_or(|domain| domain.stop_lending(peer));
+        let is_unlent = relay.is_none_or(|domain| Driver::of(domain).stop_lending(peer));
         is_unlent && (debtors.dismissed().iter()).all(|debtor| debtors.has_left(debtor))
     }
 
@@ -100,7 +101,7 @@ impl<D> RelayWait<D> {
     /// Lends the credit from `peer` again, because the session continues after all.
     pub fn resume(&mut self, domain: &Domain, peer: PeerId) {
         if let Self::Withholding = self {
-            domain.resume_lending(peer);
+            Driver::of(domain).resume_lending(peer);
             *self = Self::Lending;
         }
     }

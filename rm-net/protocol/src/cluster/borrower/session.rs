@@ -6,6 +6,7 @@
 use core::time::Duration;
 use std::sync::{Arc, OnceLock};
 
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::id::PeerId;
 use rm_core::runtime::{Domain, LeaseDeadline};
@@ -63,7 +64,7 @@ impl BorrowerSession {
 
         let first_lease = || Arc::new(LeaseDeadline::until(deadline));
         let lease = Arc::clone(self.lease.get_or_init(first_lease));
-        domain.on_root_up(root.unwrap_or_default(), self.peer, lease);
+        Driver::of(domain).on_root_up(root.unwrap_or_default(), self.peer, lease);
         true
     }
 
@@ -86,10 +87,10 @@ impl BorrowerSession {
     /// Prepares to end a session that cannot continue. Returns `false` while a lock is held, because
     /// the end would let the creditor reclaim the lock's credit.
     pub fn try_abandon(&self, domain: &Domain) -> bool {
-        if domain.is_held_over(self.peer) {
+        if Driver::of(domain).is_held_over(self.peer) {
             return false;
         }
-        domain.return_values();
+        Driver::of(domain).return_values();
         true
     }
 
@@ -111,13 +112,13 @@ impl BorrowerSession {
 
     /// Gives up all credit of the terminated session.
     pub fn on_terminated(&self, domain: &Domain, why: &TerminationReason) {
-        self.end_lease(domain.host().now(), why);
+        self.end_lease(Driver::of(domain).host().now(), why);
 
         let lost = match why {
             TerminationReason::Expired => LostReason::LeaseExpired,
             _ => LostReason::SessionEnded,
         };
-        domain.on_creditor_down(self.peer, lost);
+        Driver::of(domain).on_creditor_down(self.peer, lost);
     }
 
     /// Returns the earliest time for the session that follows this terminated one. That session

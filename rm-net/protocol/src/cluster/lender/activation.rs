@@ -4,6 +4,7 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use rm_core::credit::Opaque;
+use rm_core::driver::Driver;
 use rm_core::handover::lists::{BorrowerEntries, BorrowerEntry, union};
 use rm_core::handover::pseudo_debtors::{PseudoDebtors, round_up_expiry};
 use rm_core::handover::report::ReportedHistory;
@@ -95,7 +96,7 @@ impl Lender {
         if may_activate && !self.history.is_active() {
             self.begin_activation(now);
         }
-        self.continue_activation(now, &domain, domain.batch().min(LEDGERS_MAX));
+        self.continue_activation(now, &domain, Driver::of(&domain).batch().min(LEDGERS_MAX));
 
         if self.is_active() {
             self.release_withheld(now, &domain);
@@ -189,13 +190,13 @@ impl Lender {
         // free.
         if pending.copies.is_empty() {
             let shards = pending.shards.get_or_insert_with(|| {
-                domain.set_term(&self.history);
-                domain.shards()
+                Driver::of(domain).set_term(&self.history);
+                Driver::of(domain).shards()
             });
             while opened < limit
                 && let Some((type_id, shard)) = shards.pop()
             {
-                opened += domain.open_recovering(now, &self.history, type_id, shard);
+                opened += Driver::of(domain).open_recovering(now, &self.history, type_id, shard);
             }
             if shards.is_empty() {
                 return self.finish_activation(now, pending);
@@ -226,11 +227,11 @@ impl Lender {
             return;
         }
 
-        if domain.knows_type(*type_id) {
+        if Driver::of(domain).knows_type(*type_id) {
             let not_before = now.max(self.renewals.floor.until);
             let peers = pending.peers_of(not_before, &copy, &mut self.pseudo_debtors);
             pending.is_readable &=
-                domain.open(*type_id, name, copy.ledger, &peers, pending.unknown);
+                Driver::of(domain).open(*type_id, name, copy.ledger, &peers, pending.unknown);
         } else {
             self.unserved.push(key, copy);
         }

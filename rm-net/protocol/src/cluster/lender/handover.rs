@@ -3,6 +3,7 @@
 use core::mem::take;
 use std::collections::BTreeMap;
 
+use rm_core::driver::Driver;
 use rm_core::handover::Release;
 use rm_core::handover::pseudo_debtors::PseudoDebtor;
 use rm_core::handover::report::Report;
@@ -42,7 +43,7 @@ impl Lender {
             })
         };
         let is_awaited = |peer| self.waits.iter().any(|wait| wait.debtors.contains(&peer));
-        domain.give_up(is_mine, &freeze, &mut |key, mut removed| {
+        Driver::of(domain).give_up(is_mine, &freeze, &mut |key, mut removed| {
             let is_listed = list_holders(&mut self.awaited_elsewhere, &key.1, &removed, is_awaited);
             self.revocations.apply(&key, &mut removed.ledger);
             let copy = LedgerCopy {
@@ -84,10 +85,10 @@ impl Lender {
             reg: self.me.reg,
             past: self
                 .history
-                .reported(now, &domain.doubted_types().collect()),
+                .reported(now, &Driver::of(domain).doubted_types().collect()),
             renewals: Some(self.reported_renewals(now)),
             release: Release::CURRENT,
-            has_limits: Some(domain.with_limits(|limits| limits.is_exchanging())),
+            has_limits: Some(Driver::of(domain).with_limits(|limits| limits.is_exchanging())),
             ..Report::default()
         };
 

@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::handover::list_log::Reader;
 use rm_core::runtime::Domain;
 use rm_core::time::Time;
@@ -41,7 +42,7 @@ impl Lender {
     fn may_omit_loans(&self) -> bool {
         // Visit the ledgers only if necessary, because this check follows every acknowledgment.
         let is_announced = self.own_list.lock().log().is_some();
-        let stores_loans = |domain: Domain| self.stores_loans(domain.host().now());
+        let stores_loans = |domain: Domain| self.stores_loans(Driver::of(&domain).host().now());
         !is_announced && self.domain.upgrade().is_none_or(stores_loans)
     }
 
@@ -62,8 +63,11 @@ impl Lender {
         if self.view().is_some_and(|view| view.epoch() == epoch)
             && let Some(domain) = self.domain.upgrade()
         {
-            let debtors = self.own_list.lock().on_ack(domain.host(), from, next);
-            domain.flush(debtors);
+            let debtors = self
+                .own_list
+                .lock()
+                .on_ack(Driver::of(&domain).host(), from, next);
+            Driver::of(&domain).flush(debtors);
         }
     }
 
@@ -82,7 +86,7 @@ impl Lender {
             };
 
             // Visit the ledgers without the list's lock, which a grant takes under a ledger's lock.
-            if let Some(used) = domain.names_used_by(debtor, REVIEWED_LOANS_MAX) {
+            if let Some(used) = Driver::of(domain).names_used_by(debtor, REVIEWED_LOANS_MAX) {
                 self.own_list.lock().finish_review(now, debtor, &used);
             }
         }

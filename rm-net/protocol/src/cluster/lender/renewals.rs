@@ -24,6 +24,7 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use rm_core::driver::Driver;
 use rm_core::handover::history::Floor;
 use rm_core::handover::report::ReportedRenewals;
 use rm_core::id::Incarnation;
@@ -90,7 +91,7 @@ impl Lender {
             self.pseudo_debtors.postpone(now, holder, until);
         }
         self.history.postpone(now, until);
-        domain.postpone_unknown_loans(now, until);
+        Driver::of(&domain).postpone_unknown_loans(now, until);
         if let Some(inherited) = &mut self.inherited {
             inherited.until = inherited.until.max(until);
         }

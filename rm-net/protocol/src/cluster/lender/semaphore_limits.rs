@@ -1,5 +1,6 @@
 //! The lender's part in giving each semaphore's name [one limit](rm_core::semaphore_limits).
 
+use rm_core::driver::Driver;
 use rm_core::handover::report::MemberNote;
 use rm_core::semaphore_limits::{Announcement, AnnouncementAck, Limits};
 use rm_core::time::Time;
@@ -10,7 +11,7 @@ use super::Lender;
 impl Lender {
     pub(super) fn with_limits<R>(&self, f: impl FnOnce(&mut Limits) -> R) -> Option<R> {
         let domain = self.domain.upgrade().filter(|_| !self.is_over)?;
-        Some(domain.with_limits(f))
+        Some(Driver::of(&domain).with_limits(f))
     }
 
     /// Tells the limits once this member knows all its loans in the current view.
@@ -37,18 +38,21 @@ impl Lender {
         announcement: &Announcement,
     ) -> Option<MemberNote> {
         let domain = self.domain.upgrade()?;
-        let mut ack = domain.with_limits(|limits| limits.on_announcement(from, announcement))?;
+        let mut ack =
+            Driver::of(&domain).with_limits(|limits| limits.on_announcement(from, announcement))?;
 
         let requests = announcement.requests.iter();
-        ack.verdicts = requests.map(|it| domain.on_close_request(it)).collect();
-        domain.run_due_limits();
+        ack.verdicts = requests
+            .map(|it| Driver::of(&domain).on_close_request(it))
+            .collect();
+        Driver::of(&domain).run_due_limits();
         Some(MemberNote::LimitsAck(Box::new(ack)))
     }
 
     pub(super) fn on_announcement_ack(&self, now: Time, from: RootId, ack: &AnnouncementAck) {
         if let Some(domain) = self.domain.upgrade() {
-            domain.with_limits(|limits| limits.on_ack(now, from, ack));
-            domain.run_due_limits();
+            Driver::of(&domain).with_limits(|limits| limits.on_ack(now, from, ack));
+            Driver::of(&domain).run_due_limits();
         }
     }
 }

@@ -14,6 +14,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use rm_core::driver::Driver;
 use rm_core::handover::history::{MissingValues, roots};
 use rm_core::handover::report::ReportedLedger;
 use rm_core::id::{PeerId, ResourceKey};
@@ -90,10 +91,10 @@ impl Lender {
         // process that replaces this one.
         let mut term = self.history.clone();
         term.adopt(Arc::clone(&rootless));
-        domain.set_term(&term);
+        Driver::of(&domain).set_term(&term);
         domain.shut_down();
 
-        let omitted = domain.loans_above(SAVED_LOANS_MAX);
+        let omitted = Driver::of(&domain).loans_above(SAVED_LOANS_MAX);
         let stays = |type_id, key: &ResourceKey| {
             (omitted.get(&type_id)).is_some_and(|names| names.contains(key))
         };
@@ -101,7 +102,7 @@ impl Lender {
         if !omitted.is_empty() {
             missing = MissingValues::MayBeLent;
         } else if let MissingValues::Doubted(types) = &mut missing {
-            types.extend(domain.doubted_types());
+            types.extend(Driver::of(&domain).doubted_types());
         }
 
         let copies = core::mem::take(&mut self.copies).into_values().flatten();
@@ -219,6 +220,6 @@ impl Lender {
         for &debtor in &debtors {
             self.pseudo_debtors.remove(debtor);
         }
-        domain.on_debtors_down(debtors);
+        Driver::of(domain).on_debtors_down(debtors);
     }
 }

@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::handover::history::{MissingLedger, RootStatus};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::ledger::LoanHolder;
@@ -31,7 +32,10 @@ impl Lender {
             return remaining;
         }
 
-        for peer in keys.iter().flat_map(|key| domain.debtors(type_id, key)) {
+        for peer in keys
+            .iter()
+            .flat_map(|key| Driver::of(&domain).debtors(type_id, key))
+        {
             if let Some(debtor) = self.pseudo_debtors.find(peer)
                 && debtor.holder == LoanHolder::Unknown
             {

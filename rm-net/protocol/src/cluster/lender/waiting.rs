@@ -11,6 +11,7 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
+use rm_core::driver::Driver;
 use rm_core::handover::lists::{BorrowerEntries, BorrowerEntry};
 use rm_core::handover::summary::NameSummary;
 use rm_core::id::{Incarnation, PeerId};
@@ -184,17 +185,17 @@ impl Lender {
         // after the others have been visited.
         let names = wait.names();
         self.history.narrow(wait.epoch, &wait.debtors, &names);
-        domain.set_term(&self.history);
+        Driver::of(domain).set_term(&self.history);
 
         if names.is_empty() {
             self.settled += 1;
             for &debtor in &wait.debtors {
                 self.pseudo_debtors.remove(debtor);
             }
-            domain.on_debtors_down(wait.debtors.clone());
+            Driver::of(domain).on_debtors_down(wait.debtors.clone());
         } else {
             for &debtor in &wait.debtors {
-                domain.reclaim_outside(debtor, names.clone());
+                Driver::of(domain).reclaim_outside(debtor, names.clone());
             }
         }
     }

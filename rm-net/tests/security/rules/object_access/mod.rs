@@ -7,16 +7,16 @@
 use bytes::{Bytes, BytesMut};
 use rm_core::access::{Action, Rule, Rules};
 use rm_core::id::{Stamp, TypeId};
-use rm_net::clock::stamp_now;
-use rm_net::frame::PacketCodec;
 use rm_net::objects::raw::pb::failure::Code;
 use rm_net::objects::raw::pb::request::Question;
 use rm_net::objects::raw::pb::response::Answer;
 use rm_net::objects::raw::pb::said::Body as Said;
 use rm_net::objects::raw::{self, pb};
 use rm_net::{Client, Node};
+use rm_node::clock::stamp_now;
 use rm_protocol::session::packet::{Body, Packet};
 use rm_test_support::net::{LONG_LEASE, connect, hello, within};
+use rm_wire::frame::PacketCodec;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};

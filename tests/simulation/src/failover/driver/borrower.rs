@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use rm_core::driver::Driver;
 use rm_core::id::{Incarnation, PeerId};
 use rm_core::item::Item;
 use rm_core::message::{Message, Unclaimed};
@@ -138,9 +139,9 @@ impl Borrowing {
             let delay = self.backlog.delay();
             self.fake_host.congest(self.fake_host.now().after(delay));
         }
-        self.domain.adopt(view);
+        Driver::of(&self.domain).adopt(view);
 
-        let stamp = self.domain.stamps().highest();
+        let stamp = Driver::of(&self.domain).stamps().highest();
         let header = PacketHeader {
             view: Some(view),
             stamp,
@@ -164,7 +165,7 @@ impl Borrowing {
         packet: Packet,
         out: &mut Outbox,
     ) -> Result<(), Fault> {
-        self.domain.observe_stamp(packet.stamp);
+        Driver::of(&self.domain).observe_stamp(packet.stamp);
         let Some(root) = self.whose(id) else {
             return Ok(());
         };
@@ -176,7 +177,7 @@ impl Borrowing {
                 _ => upward.session.limit_to_lease(answer),
             };
             if let Some(answer) = limited {
-                self.domain.on_orphans_renewed(upward.rules.peer, answer);
+                Driver::of(&self.domain).on_orphans_renewed(upward.rules.peer, answer);
             }
         }
         self.input(root, out, |session, fx| {
@@ -230,7 +231,7 @@ impl Borrowing {
                 self.bye(now, root, out)?;
             }
         }
-        self.domain.on_deadline(now);
+        Driver::of(&self.domain).on_deadline(now);
         if let Some(client) = &mut self.relayed {
             client.on_time(now, &self.domain);
         }
@@ -391,7 +392,7 @@ impl Borrowing {
                     upward.session.lapse(fx);
                 } else if self.goes_idle
                     && upward.session.is_quiet()
-                    && self.domain.is_idle_at(upward.rules.peer)
+                    && Driver::of(&self.domain).is_idle_at(upward.rules.peer)
                 {
                     upward.session.go_idle();
                     *out.counts.faults.entry("idle lease").or_default() += 1;
@@ -427,7 +428,7 @@ impl Borrowing {
         }
 
         let (type_id, key) = (item.type_id, item.key.clone());
-        let borrowed = || self.domain.borrowed_loan(type_id, &key);
+        let borrowed = || Driver::of(&self.domain).borrowed_loan(type_id, &key);
         let refused = match item.message {
             Message::Unclaimed {
                 why: Unclaimed::Refused,
@@ -435,7 +436,7 @@ impl Borrowing {
             } => borrowed(),
             _ => None,
         };
-        let delivered = self.domain.deliver(peer, item);
+        let delivered = Driver::of(&self.domain).deliver(peer, item);
 
         // The domain ignores the answer to a claim that it has replaced.
         if let Some(loan) = refused.filter(|_| borrowed().is_none()) {
@@ -466,7 +467,7 @@ impl Borrowing {
             assert!(is_reserved, "a withdrawal could end the next session");
 
             let line = Line::new(Side::Debtor, out.connect(root));
-            let stamp = self.domain.stamps().highest();
+            let stamp = Driver::of(&self.domain).stamps().highest();
             for body in bodies {
                 line.put(PacketHeader { view: None, stamp }, body, out);
             }
@@ -535,7 +536,7 @@ impl Borrowing {
         self.report_room();
 
         let view = self.domain.view();
-        let stamp = self.domain.stamps().highest();
+        let stamp = Driver::of(&self.domain).stamps().highest();
         let header = PacketHeader {
             view: view.as_ref(),
             stamp,
@@ -590,7 +591,8 @@ impl Borrowing {
         let sessions = self.upward.values();
         let ticks = sessions.filter_map(|upward| upward.session.next_tick());
         let dials = self.dials().into_iter().map(|(_, at)| at);
-        let timer = (self.domain.next_deadline()).map(|due| self.fake_host.coarsen(due));
+        let timer =
+            (Driver::of(&self.domain).next_deadline()).map(|due| self.fake_host.coarsen(due));
         let lines = self.upward.values().filter_map(|upward| upward.line);
         let writes = lines.filter_map(|line| line.capacity.writable_at);
         let all = ticks.chain(dials).chain(timer).chain(writes);
@@ -610,7 +612,7 @@ impl Borrowing {
     pub(crate) fn close(&mut self, roots: Vec<RootId>, out: &mut Outbox) -> Result<(), Fault> {
         let now = self.fake_host.now();
         self.is_closing = true;
-        self.domain.return_values();
+        Driver::of(&self.domain).return_values();
         self.rules.end_leases(Some(&self.domain));
         for root in roots {
             self.bye(now, root, out)?;

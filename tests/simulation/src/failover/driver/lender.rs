@@ -5,6 +5,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rm_core::driver::Driver;
 use rm_core::id::{Boot, Incarnation, NodeId, PeerId};
 use rm_core::lease::{ClockCheck, JumpWatch, LeaseTerms};
 use rm_core::runtime::{Domain, Host as _};
@@ -180,7 +181,7 @@ impl Lending {
             .view()
             .is_none_or(|old| old.epoch() < view.epoch());
         if is_new && view.has(self.lender.id()) {
-            let stamp = self.domain.stamps().highest();
+            let stamp = Driver::of(&self.domain).stamps().highest();
             let header = PacketHeader {
                 view: Some(view),
                 stamp,
@@ -219,7 +220,7 @@ impl Lending {
     /// Accepts a connection. The lender closes all new connections until it has joined a view.
     pub(crate) fn on_connect(&mut self, id: ConnectionId, out: &mut Outbox) {
         let mut line = Line::new(Side::Creditor, id);
-        let stamp = self.domain.stamps().highest();
+        let stamp = Driver::of(&self.domain).stamps().highest();
         match self.lender.view() {
             None => line.close(out),
             Some(view) => {
@@ -237,7 +238,7 @@ impl Lending {
         packet: Packet,
         out: &mut Outbox,
     ) -> Result<(), Fault> {
-        self.domain.observe_stamp(packet.stamp);
+        Driver::of(&self.domain).observe_stamp(packet.stamp);
         if let Some(line) = self.pending.remove(&id) {
             return match packet.body {
                 Body::Hello(hello) => self.on_hello(now, line, &hello, out),
@@ -305,7 +306,7 @@ impl Lending {
     /// Sends a message to another member on the sessions in which this member is the creditor. If
     /// there is no such session, the message is resent later.
     fn tell(&mut self, to: RootId, body: &Body, out: &mut Outbox) {
-        let stamp = self.domain.stamps().highest();
+        let stamp = Driver::of(&self.domain).stamps().highest();
         let view = self.lender.view();
         let mut is_said = false;
         for downward in self
@@ -373,7 +374,7 @@ impl Lending {
 
     pub(crate) fn on_time(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
         self.lender.on_tick(now);
-        self.domain.on_deadline(now);
+        Driver::of(&self.domain).on_deadline(now);
         self.hand_over(out)?;
 
         let is_due = |downward: &Downward| downward.session.next_tick().is_some_and(|at| at <= now);
@@ -410,7 +411,7 @@ impl Lending {
                 }
                 SessionEffect::Deliver(item) => {
                     out.on_request(incarnation, &item);
-                    let delivered = self.domain.deliver(peer, item);
+                    let delivered = Driver::of(&self.domain).deliver(peer, item);
                     delivered.map_err(|violation| Fault(format!("debtor {peer} {violation}")))?;
                 }
                 SessionEffect::ClaimsSaid { epoch } => {
@@ -419,17 +420,17 @@ impl Lending {
                         self.borrowers.on_claims_said(incarnation);
                     }
                 }
-                SessionEffect::Heard => self.domain.on_debtor_heard(peer),
+                SessionEffect::Heard => Driver::of(&self.domain).on_debtor_heard(peer),
                 SessionEffect::Disconnected(why) | SessionEffect::Ended(why) => {
                     if let EndReason::Misbehaved(_) = why {
                         return Err(Fault(format!("debtor {peer}: {why}")));
                     }
-                    self.domain.on_debtor_unresponsive(peer);
+                    Driver::of(&self.domain).on_debtor_unresponsive(peer);
                 }
-                SessionEffect::Silent => self.domain.on_debtor_unresponsive(peer),
+                SessionEffect::Silent => Driver::of(&self.domain).on_debtor_unresponsive(peer),
                 SessionEffect::Void(why) => {
                     out.note(|| format!("  {} reclaims from {peer}: {why}", self.lender.id()));
-                    self.domain.on_debtor_down(peer);
+                    Driver::of(&self.domain).on_debtor_down(peer);
                     self.sessions.remove(incarnation, peer);
                     if why.is_final_close() {
                         self.lender.on_closed(now, [incarnation]);
@@ -486,7 +487,7 @@ impl Lending {
         }
         let settled = self.lender.settled();
         out.counts.settled += settled - core::mem::replace(&mut self.settled, settled);
-        let stamp = self.domain.stamps().highest();
+        let stamp = Driver::of(&self.domain).stamps().highest();
         let view = self.lender.view();
         let header = PacketHeader { view, stamp };
         let membership = if now < self.lender.good_until() {
@@ -508,7 +509,7 @@ impl Lending {
     pub(crate) fn next_tick(&self) -> Time {
         let ticks = self.downward.values();
         let ticks = ticks.filter_map(|it| it.session.next_tick());
-        let own = self.domain.next_deadline();
+        let own = Driver::of(&self.domain).next_deadline();
         let lines = self.downward.values().filter_map(|downward| downward.line);
         let writes = lines.filter_map(|line| line.capacity.writable_at);
         ticks.chain(own).chain(writes).min().unwrap_or(Time::MAX)

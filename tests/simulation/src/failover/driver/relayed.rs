@@ -6,6 +6,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::id::PeerId;
 use rm_core::item::Item;
@@ -64,18 +65,18 @@ impl RelayedClient {
             out.count("idle recall from a relay");
         }
         let delivered = match self.lease {
-            Some(_) if to == self.peer => self.domain.deliver(self.relay_id(), item),
-            Some(_) if to == self.relay_id() => relay.deliver(self.peer, item),
+            Some(_) if to == self.peer => Driver::of(&self.domain).deliver(self.relay_id(), item),
+            Some(_) if to == self.relay_id() => Driver::of(relay).deliver(self.peer, item),
             Some(_) | None => Ok(()),
         };
         delivered.map_err(|violation| Fault(format!("a relay or its client {violation}")))
     }
 
     pub(super) fn on_time(&mut self, now: Time, relay: &Domain) {
-        self.domain.on_deadline(now);
+        Driver::of(&self.domain).on_deadline(now);
         if self.lease.take_if(|lease| !lease.is_good(now)).is_some() {
-            (self.domain).on_creditor_down(self.relay_id(), LostReason::LeaseExpired);
-            relay.on_debtor_down(self.peer);
+            Driver::of(&(self.domain)).on_creditor_down(self.relay_id(), LostReason::LeaseExpired);
+            Driver::of(relay).on_debtor_down(self.peer);
             self.peer = PeerId(self.peer.0 + 2);
         }
         if now < self.renew_at {
@@ -83,21 +84,27 @@ impl RelayedClient {
         }
 
         self.renew_at = now.after(RENEWAL_INTERVAL);
-        relay.review_leases();
-        let deadline = now.after(relay.lease_for(self.peer, LEASE).unwrap_or_default());
+        Driver::of(relay).review_leases();
+        let deadline = now.after(
+            Driver::of(relay)
+                .lease_for(self.peer, LEASE)
+                .unwrap_or_default(),
+        );
         match &self.lease {
             _ if deadline == now || self.host.is_stranded(self.peer) => {}
             Some(lease) => _ = lease.extend(deadline),
             None => {
                 let lease = Arc::new(LeaseDeadline::until(deadline));
                 self.lease = Some(Arc::clone(&lease));
-                self.domain.on_creditor_up(self.relay_id(), lease);
+                Driver::of(&self.domain).on_creditor_up(self.relay_id(), lease);
             }
         }
     }
 
     pub(super) fn next_tick(&self) -> Time {
-        let deadline = self.domain.next_deadline().unwrap_or(Time::MAX);
+        let deadline = Driver::of(&self.domain)
+            .next_deadline()
+            .unwrap_or(Time::MAX);
         deadline.min(self.renew_at)
     }
 }

@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 
+use rm_core::driver::Driver;
 use rm_core::resource::ResourceType;
 use rm_core::time::Time;
 
@@ -57,19 +58,19 @@ impl Lending {
     /// Runs an eviction sweep, and checks that a grace period keeps only the idle resources that
     /// the root withholds. Returns `true` if the sweep has evicted a resource in a grace period.
     pub(in crate::failover) fn sweep<T: ResourceType>(&self, now: Time) -> Result<bool, Fault> {
-        let count = self.domain.resource_count();
-        self.domain.sweep();
+        let count = Driver::of(&self.domain).resource_count();
+        Driver::of(&self.domain).sweep();
         if !self.lender.is_active() || self.lender.grace(now).is_zero() {
             return Ok(false);
         }
 
-        let mut idle = self.domain.idle_resources::<T>().into_iter();
+        let mut idle = Driver::of(&self.domain).idle_resources::<T>().into_iter();
         match idle.find(|key| !self.lender.withholds(now, T::ID, key)) {
             Some(key) => Err(Fault(format!(
                 "{} keeps the idle resource {key}, which takes the place of a new name",
                 self.lender.id()
             ))),
-            None => Ok(self.domain.resource_count() < count),
+            None => Ok(Driver::of(&self.domain).resource_count() < count),
         }
     }
 }

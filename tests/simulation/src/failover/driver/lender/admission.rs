@@ -1,6 +1,7 @@
 //! Admission of a debtor's connection to a new or an existing session.
 
 use rm_core::access::Identity;
+use rm_core::driver::Driver;
 use rm_core::id::{NodeId, PeerId};
 use rm_core::time::Time;
 use rm_protocol::session::packet::{Body, Hello};
@@ -53,7 +54,7 @@ impl Lending {
 
     fn turn_away(&self, mut line: Line, reason: String, out: &mut Outbox) {
         let view = self.lender.view();
-        let stamp = self.domain.stamps().highest();
+        let stamp = Driver::of(&self.domain).stamps().highest();
         line.say(PacketHeader { view, stamp }, Body::Gone { reason }, out);
         line.close(out);
     }
