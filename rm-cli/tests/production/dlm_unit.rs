@@ -1,8 +1,8 @@
-//! Enables the agent's unit for LVM with the commands of `docs/operations/lvm.md`.
+//! Enables the agent's unit for LVM with the commands of `extras/libdlm/lvm.md`.
 
 use crate::site::SimulatedSite;
 
-const PAGE: &str = include_str!("../../../docs/operations/lvm.md");
+const PAGE: &str = include_str!("../../../extras/libdlm/lvm.md");
 
 /// Starts a server and the ordinary agent. The settings replace the on-lost command, which would
 /// reset the machine that runs the test.

@@ -119,6 +119,10 @@ def copy_repository(repository, programs, copy):
         shutil.copytree(repository / folder, copy / folder)
     for file in ["README.md", "CHANGELOG.md", "LICENSE-MIT", "LICENSE-APACHE"]:
         shutil.copy(repository / file, copy)
+    for page in repository.glob("extras/**/*.md"):
+        folder = copy / page.parent.relative_to(repository)
+        folder.mkdir(parents=True, exist_ok=True)
+        shutil.copy(page, folder)
 
     built = copy / "target/release"
     built.mkdir(parents=True)

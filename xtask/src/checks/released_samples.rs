@@ -20,7 +20,7 @@ const MANIFEST: &str = "tests/outside/samples.toml";
 /// Git pathspecs for the manual, and for the sources of the stable crates' API pages.
 const PAGES: &str = "README.md docs/*.md loom-tests/src rm-cli/src/daemon.rs rm-core/src \
     rm-dlm/src rm-file/src rm-net/node/src rm-net/src rm-rwlock/src rm-types/src \
-    :!rm-core/src/lease :!rm-core/src/session";
+    extras/*.md :!rm-core/src/lease :!rm-core/src/session";
 
 /// Git pathspecs for the example programs that the manual mentions.
 const EXAMPLES: &str = "loom-tests/tests/models/seats.rs rm-net/examples rm-rwlock/examples \

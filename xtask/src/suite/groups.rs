@@ -120,8 +120,8 @@ const AREAS: [(Group, &[&str]); 7] = [
         &[
             "README.md",
             "docs/operations/kubernetes.md",
-            "docs/operations/lvm.md",
             "docs/operations/production.md",
+            "extras/libdlm/lvm.md",
             "packaging",
             "rm-cli/src/rmctl/setup",
             "rm-cli/src/rmd/http",

@@ -1,4 +1,4 @@
-//! The manual's table of differences from Linux (`docs/reference/libdlm.md`), as conditions on the
+//! The manual's table of differences from Linux (`extras/libdlm/libdlm.md`), as conditions on the
 //! reference model. A script replaces each step that meets a condition.
 //!
 //! The differences that are not deliberate have these causes:

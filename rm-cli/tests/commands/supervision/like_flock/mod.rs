@@ -21,7 +21,7 @@ use self::runner::{FLOCK, ScriptRun, Setting, Step, TOOLS};
 
 mod runner;
 
-const GUIDE: &str = include_str!("../../../../../docs/guides/shell.md");
+const GUIDE: &str = include_str!("../../../../../docs/internals/supervision.md");
 
 /// The number of rows that run concurrently.
 const THREADS: usize = 8;
@@ -253,7 +253,7 @@ fn rmctl_behaves_like_flock_except_for_the_listed_differences() {
 
 #[test]
 fn the_guide_lists_the_same_differences() {
-    let (_, section) = GUIDE.split_once("### Differences from `flock`").unwrap();
+    let (_, section) = GUIDE.split_once("## Differences from `flock`").unwrap();
     let list = section
         .split("\n\n")
         .find_map(|paragraph| paragraph.strip_prefix("- "));
