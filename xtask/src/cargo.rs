@@ -59,6 +59,20 @@ impl Cargo {
         name: &str,
         args: impl IntoIterator<Item = A>,
     ) -> Result<Self, String> {
+        let path = Self::build(workspace, selection, name)?;
+        Ok(Self::installed(workspace, &path, args))
+    }
+
+    /// Runs `cargo build SELECTION`, and returns the path of the built program `name`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the build fails or does not produce the program.
+    pub(crate) fn build(
+        workspace: &Workspace,
+        selection: &[&str],
+        name: &str,
+    ) -> Result<String, String> {
         let build = ["build", "--message-format=json-render-diagnostics"];
         let build = Self::new(workspace, [&build, selection].concat());
         eprintln!("$ {}", build.line);
@@ -68,7 +82,7 @@ impl Cargo {
                 && let Some(path) = artifact.executable
                 && artifact.target.name == name
             {
-                return Ok(Self::installed(workspace, path.as_str(), args));
+                return Ok(path.into_string());
             }
         }
         Err(format!("cargo did not build a program named `{name}`"))

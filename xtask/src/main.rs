@@ -9,6 +9,7 @@ mod checks;
 mod explore;
 mod fuzz;
 mod loom;
+mod manual;
 mod measure;
 mod miri;
 mod mutants;
@@ -93,6 +94,8 @@ enum Task {
     Scale,
     /// Simulate cluster failures over a range of seeds and print statistics
     Simulate(simulate::Options),
+    /// Build the manual into target/book; needs mdbook
+    Manual(manual::Options),
     /// Build the artifacts of a release into target/artifacts
     Release(release::Options),
     /// Print the licenses of the crates that the released binaries link
@@ -162,6 +165,7 @@ fn run(task: Task) -> Result<ExitCode, String> {
             args.extend(check.then_some("--check"));
             Cargo::new(&workspace, args).run(&mut report)?;
         }
+        Task::Manual(options) => manual::run(&workspace, &options, &mut report)?,
         Task::Release(options) => release::run(&workspace, &options, &mut report)?,
         Task::Notices => release::notices::print(&workspace)?,
         Task::PinApi => pin_api::run(&workspace, &mut report)?,

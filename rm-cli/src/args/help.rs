@@ -1,7 +1,7 @@
 //! The layout of `rmctl --help`, which groups the commands by task.
 //!
 //! Clap has no headings for subcommands, so this module builds a help template that contains the
-//! grouped list. The command reference in the manual uses the same groups.
+//! grouped list.
 
 use std::fmt::Write as _;
 
@@ -13,7 +13,7 @@ const WIDTH_MAX: usize = 100;
 /// The headings of `rmctl --help`, each with the names of its commands. Every visible command is in
 /// exactly one group. A command that this build does not include is skipped, so the first command
 /// of a group must exist in every build.
-pub(super) const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 6] = [
     ("Use locks", &["lock", "hold", "wait", "counter", "dlm"]),
     (
         "Inspect locks",

@@ -1,18 +1,17 @@
-//! Generates the manual's command and settings references from the flag definitions.
+//! Generates the manual's settings reference from the flag definitions.
 //!
-//! Tests compare each generated page with the committed file. To rewrite the files instead, run
+//! A test compares the generated page with the committed file. To rewrite the file instead, run
 //! `RM_UPDATE_DOCS=1 cargo test -p rm-cli --lib reference_is_current`.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use clap::{Arg, Command, CommandFactory as _};
+use clap::{Arg, CommandFactory as _};
 
-use super::help::GROUPS;
-use super::{Rmctl, Rmd};
+use super::Rmd;
 
-/// Whether this build has every command and flag. Other builds would generate incomplete pages.
+/// Whether this build has every flag. Other builds would generate an incomplete page.
 pub(crate) const HAS_ALL_FLAGS: bool = cfg!(all(
     target_os = "linux",
     feature = "etcd",
@@ -21,16 +20,8 @@ pub(crate) const HAS_ALL_FLAGS: bool = cfg!(all(
     feature = "tls-ring"
 ));
 
-/// The command that rewrites the generated pages.
+/// The command that rewrites the generated page.
 const UPDATE: &str = "RM_UPDATE_DOCS=1 cargo test -p rm-cli --lib reference_is_current";
-
-const COMMANDS_INTRODUCTION: &str = "\
-# Commands
-
-This page lists the commands and flags of `rmctl`, the command-line tool, and `rmd`, the server. It
-has the same content as their `--help` output. Flags override environment variables. See also
-[exit codes](exit-codes.md), [JSON output](json.md) and the [shell guide](../guides/shell.md).
-";
 
 const SETTINGS_INTRODUCTION: &str = "\
 # Server settings
@@ -38,7 +29,7 @@ const SETTINGS_INTRODUCTION: &str = "\
 You can set each setting of `rmd` with a flag or in the configuration file, and most settings also
 with an environment variable. Flags override variables, which override the file.
 [Running a server](../operations/single-server.md#settings) explains how to check and reload
-settings. [Commands](commands.md#rmd) also lists the flags that are not settings.
+settings. `rmd --help` also lists the flags that are not settings.
 ";
 
 /// Asserts that `docs/reference/<name>` contains `text`. If `RM_UPDATE_DOCS` is set, writes the
@@ -63,7 +54,8 @@ pub(crate) fn check_page(name: &str, text: &str) {
 pub(crate) fn settings_page(key_of: impl Fn(&str) -> Option<String>) -> String {
     let mut rmd = Rmd::command();
     rmd.build();
-    let mut page = start_page(SETTINGS_INTRODUCTION);
+    let mut page =
+        format!("{SETTINGS_INTRODUCTION}\n<!-- Generated. To update, run: {UPDATE} -->\n");
     page.push_str("\n| Flag | Key in the file | Variable | Default | Description |\n");
     page.push_str("|---|---|---|---|---|\n");
     for arg in rmd.get_arguments() {
@@ -72,84 +64,6 @@ pub(crate) fn settings_page(key_of: impl Fn(&str) -> Option<String>) -> String {
         }
     }
     page
-}
-
-/// Returns the command reference.
-fn commands_page() -> String {
-    let mut rmctl = Rmctl::command();
-    rmctl.build();
-    let mut page = start_page(COMMANDS_INTRODUCTION);
-    page.push_str("\n| Task | Commands |\n|---|---|\n");
-    for (heading, names) in GROUPS {
-        let mut links = Vec::new();
-        for name in names {
-            links.push(format!("[`{name}`](#rmctl-{name})"));
-        }
-        let _ = writeln!(page, "| {heading} | {} |", links.join(", "));
-    }
-    page.push_str("| Run a server | [`rmd`](#rmd) |\n");
-
-    page.push_str("\n## Global options\n\nEvery `rmctl` command accepts these options.\n");
-    write_arguments(&mut page, &rmctl, true);
-    for (heading, names) in GROUPS {
-        let _ = writeln!(page, "\n## {heading}");
-        for &name in names {
-            if let Some(command) = rmctl.find_subcommand(name) {
-                write_command(&mut page, &format!("rmctl {name}"), command);
-            }
-        }
-    }
-
-    let mut rmd = Rmd::command();
-    rmd.build();
-    page.push_str("\n## Run a server\n");
-    write_command(&mut page, "rmd", &rmd);
-    page
-}
-
-/// Returns the introduction of a page, followed by a note that the page is generated.
-fn start_page(introduction: &str) -> String {
-    format!("{introduction}\n<!-- Generated. To update, run: {UPDATE} -->\n")
-}
-
-/// Appends the sections for a command and its subcommands. `path` is the command as users type it.
-fn write_command(page: &mut String, path: &str, command: &Command) {
-    let about = command.get_long_about().or(command.get_about());
-    let about = about.map(ToString::to_string).unwrap_or_default();
-    let about = Vec::from_iter(about.split("\n\n").map(sentence)).join(" ");
-    let usage = command.clone().render_usage().to_string();
-    let _ = writeln!(page, "\n### `{path}`\n\n{about}\n\n```text\n{usage}\n```");
-    write_arguments(page, command, path == "rmd");
-    if let Some(notes) = command.get_after_long_help().or(command.get_after_help()) {
-        let _ = writeln!(page, "\n```text\n{notes}\n```");
-    }
-    for subcommand in command.get_subcommands() {
-        if !subcommand.is_hide_set() {
-            let path = format!("{path} {}", subcommand.get_name());
-            write_command(page, &path, subcommand);
-        }
-    }
-}
-
-/// Appends a table of the command's visible arguments and flags, if it has any.
-fn write_arguments(page: &mut String, command: &Command, include_global: bool) {
-    let mut rows = String::new();
-    for arg in command.get_positionals().chain(flags(command)) {
-        let is_built_in = matches!(arg.get_long(), Some("help" | "version"));
-        if is_built_in || arg.is_hide_set() || (arg.is_global_set() && !include_global) {
-            continue;
-        }
-        let _ = writeln!(rows, "| {} | {} |", syntax(arg), details(arg));
-    }
-    if !rows.is_empty() {
-        page.push_str("\n| Argument | Variable | Default | Description |\n|---|---|---|---|\n");
-        page.push_str(&rows);
-    }
-}
-
-/// Returns the arguments that are not positional.
-fn flags(command: &Command) -> impl Iterator<Item = &Arg> {
-    command.get_arguments().filter(|arg| !arg.is_positional())
 }
 
 /// Formats an argument as a table cell, such as `-w, --wait <SECS>`.
@@ -234,16 +148,6 @@ fn escape(text: &str) -> String {
         escaped.push(character);
     }
     escaped
-}
-
-#[test]
-fn command_reference_is_current() {
-    let page = commands_page();
-    assert!(page.contains("### `rmctl txn put`"), "{page}");
-    assert!(!page.contains("__demo"), "{page}");
-    if HAS_ALL_FLAGS {
-        check_page("commands.md", &page);
-    }
 }
 
 #[test]

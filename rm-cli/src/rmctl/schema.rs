@@ -1,9 +1,8 @@
-//! `rmctl schema`: prints the schema of the `--json` output. Its Markdown form is
-//! `docs/reference/json.md`.
+//! `rmctl schema`: prints the schema of the `--json` output. `cargo xtask manual` makes its
+//! Markdown form a page of the manual.
 //!
 //! The JSON and Markdown schemas are generated from the structs that the commands serialize, so
-//! they cannot diverge from the code. One test compares the generated page with the committed file,
-//! and another validates each command's output against its schema.
+//! they cannot diverge from the code. A test validates each command's output against its schema.
 
 use std::fmt::Write as _;
 
@@ -259,11 +258,6 @@ impl SchemaPage {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn json_reference_is_current() {
-        crate::args::reference::check_page("json.md", &page(&shapes()));
-    }
 
     #[test]
     fn every_field_has_a_description() {

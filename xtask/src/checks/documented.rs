@@ -12,9 +12,8 @@ use clap::error::ErrorKind;
 use rm_test_support::built;
 
 use super::pages::{TEST_LISTS, manual_pages};
-use crate::Cli;
-use crate::packages;
 use crate::workspace::Workspace;
+use crate::{Cli, manual, packages};
 
 #[test]
 fn every_documented_command_is_valid() {
@@ -25,18 +24,23 @@ fn every_documented_command_is_valid() {
     files.extend(TEST_LISTS.map(|list| workspace.root().join(list)));
     files.sort();
 
+    let mut documents = generated_pages();
+    for file in files {
+        let text = fs::read_to_string(&file).expect("a document is text");
+        documents.push((file.display().to_string(), text));
+    }
+
     let mut seen = Vec::new();
     let mut problems = Vec::new();
-    for file in &files {
-        let text = fs::read_to_string(file).expect("a document is text");
-        for words in commands(&text) {
+    for (name, text) in &documents {
+        for words in commands(text) {
             let result = match (&*words[0], &words[1..]) {
                 ("cargo", [task, args @ ..]) if task == "xtask" => parsed_here(args),
                 ("cargo", args) => known_to_cargo(args, &packages),
                 (program, args) => parsed_by(program, args),
             };
             if let Err(reason) = result {
-                problems.push(format!("{}: {}: {reason}", file.display(), words.join(" ")));
+                problems.push(format!("{name}: {}: {reason}", words.join(" ")));
             }
             seen.push(words.into_iter().next());
         }
@@ -48,6 +52,21 @@ fn every_documented_command_is_valid() {
         );
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+/// Returns the name and the text of each page that the programs generate.
+fn generated_pages() -> Vec<(String, String)> {
+    let [rmctl, _rmd] = ["rmctl", "rmd"].map(built::program);
+    let help = manual::help_sections(&rmctl).expect("the programs run");
+    let schemas = manual::json_page(&rmctl).expect("the program runs");
+
+    // Three spaces separate an example from its description.
+    let mut commands = String::new();
+    for line in help.lines() {
+        commands += line.trim_start().split("   ").next().unwrap_or_default();
+        commands.push('\n');
+    }
+    vec![("--help".into(), commands), ("schema".into(), schemas)]
 }
 
 const PROGRAMS: [&str; 3] = ["cargo", "rmctl", "rmd"];
