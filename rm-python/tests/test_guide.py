@@ -20,7 +20,10 @@ def blocks(language):
 
 
 @pytest.mark.parametrize("code", blocks("python"), ids=range(len(blocks("python"))))
-def test_python_program(bare: Path, address: str, code: str) -> None:
+def test_python_program(
+    bare: Path, address: str, code: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RM_ENDPOINTS", address)
     # Only the environment of the tests has tooz.
     interpreter = sys.executable if "from tooz" in code else bare
     with python(code.replace("127.0.0.1:7600", address), interpreter=interpreter) as child:

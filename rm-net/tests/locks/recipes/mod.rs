@@ -2,6 +2,7 @@
 //!
 //! A `HighWaterMark` stands for storage that checks fencing tokens.
 
+mod limit;
 mod long_names;
 mod nested;
 mod ttl_locks;
@@ -13,6 +14,7 @@ mod write_back {
     pub(super) mod disk;
 }
 
+use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +27,9 @@ use rm_net::rwlock::RwLockType;
 use rm_net::rwlock::fencing::{HighWaterMark, LastWrite};
 use rm_net::{Client, Operator};
 use rm_test_support::net::{Cluster, text, within};
+use tokio::sync::watch;
 
+use self::limit::run_limited;
 use self::long_names::lock_name;
 use self::nested::resize;
 use self::ttl_locks::TtlLocks;
@@ -84,10 +88,32 @@ fn guides_show_the_tested_code() {
     for (guide, file) in [
         (PORTING, include_str!("long_names.rs")),
         (PORTING, include_str!("ttl_locks.rs")),
+        (RECIPES, include_str!("limit.rs")),
         (RECIPES, include_str!("nested.rs")),
     ] {
         let (header, code) = file.split_once('\n').expect("a header");
         assert!(compact(guide).contains(&compact(code)), "{header}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn raised_limit_admits_waiting_jobs_while_an_earlier_job_runs() {
+    let client = Client::in_process();
+    let (limit, started) = (watch::Sender::new(1), watch::Sender::new(0));
+    for _ in 0..4 {
+        let (client, limit, started) = (client.clone(), limit.subscribe(), started.clone());
+        let job = async move {
+            started.send_modify(|count| *count += 1);
+            pending().await
+        };
+        tokio::spawn(async move { run_limited(&client, limit, job).await.is_ok() });
+    }
+
+    for jobs in [1, 3] {
+        limit.send_replace(jobs);
+        // The paused clock advances only when every task waits.
+        tokio::time::sleep(SECOND).await;
+        assert_eq!(*started.borrow(), jobs);
     }
 }
 
