@@ -24,8 +24,8 @@ pub(super) fn all(address: &str, coordinator: &CoordinatorView) -> Vec<Finding> 
             CHECK,
             address,
             "etcd denies the status request, so its version, size and alarms are not checked",
-            "upgrade etcd to 3.5.32 or 3.6.12, which answer users without the root role, or \
-             monitor etcd separately",
+            "upgrade etcd to 3.5.32 or a later 3.5 release, which answers users without the root \
+             role, or monitor etcd separately",
         ));
     }
     if versions().any(hides_quota) {
