@@ -1,6 +1,6 @@
 //! Path locks built from a conflict table, as in docs/tutorial/lock-type.md.
 
-use rm_net::{AcquireError, Node, OwnedLockGuard};
+use rm_net::{AcquireError, Client, OwnedLockGuard};
 
 rm_net::lock_type! {
     /// A lock on one file or directory.
@@ -16,7 +16,7 @@ rm_net::lock_type! {
 
 /// Locks `path` and everything below it. The last guard is that of the path itself.
 async fn lock_path(
-    node: &Node,
+    client: &Client,
     path: &str,
     mode: Mode,
 ) -> Result<Vec<OwnedLockGuard<Tree>>, AcquireError> {
@@ -26,23 +26,24 @@ async fn lock_path(
     };
     let mut guards = Vec::new();
     for (end, _) in path.match_indices('/') {
-        let ancestor = node.resource::<Tree>(&path[..end]);
+        let ancestor = client.resource::<Tree>(&path[..end]);
         guards.push(ancestor.acquire_owned(intention).await?);
     }
-    guards.push(node.resource::<Tree>(path).acquire_owned(mode).await?);
+    let target = client.resource::<Tree>(path);
+    guards.push(target.acquire_owned(mode).await?);
     Ok(guards)
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), AcquireError> {
-    let node = Node::builder().name("web").register(Tree).in_process();
+    let client = Client::builder().name("web").register(Tree).in_process();
 
     // Unrelated paths do not wait for each other.
-    let notes = lock_path(&node, "users/ann/notes", Mode::X).await?;
-    let _ben = lock_path(&node, "users/ben", Mode::S).await?;
+    let notes = lock_path(&client, "users/ann/notes", Mode::X).await?;
+    let _ben = lock_path(&client, "users/ben", Mode::S).await?;
 
     // A writer excludes readers of every directory above it.
-    let users = node.resource::<Tree>("users");
+    let users = client.resource::<Tree>("users");
     if let Err(error) = users.try_acquire(Mode::S).await {
         println!("{error}");
     }

@@ -13,8 +13,8 @@ mod seats;
 
 use journal::Journal;
 use pool::Pool;
-use rm_core::testing::verify::{self, Samples};
-use rm_core::testing::verify::{Failed, Specification};
+use rm_net::verify::{self, Samples};
+use rm_net::verify::{Failed, Specification};
 use rm_types::{Ids, Units};
 use seats::{Seats, Train};
 

@@ -109,6 +109,8 @@ rm_loom::models! { mod bench for lock Bench }
 #[test]
 fn the_guide_shows_the_code_as_it_is() {
     let guide = include_str!("../../../docs/tutorial/loom.md");
+    // This crate uses `rm-core` directly, which is what `rm_net::framework` re-exports.
+    let guide = guide.replace("rm_net::framework::", "rm_core::");
     let code = without_comments(include_str!("seats.rs"));
     let shown = guide.split("```rust\n").skip(1);
     let shown: Vec<_> = shown.filter_map(|rest| rest.split("```").next()).collect();

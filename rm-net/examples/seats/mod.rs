@@ -1,8 +1,8 @@
 //! An example resource type: the seats of a train. Each passenger holds some seats exclusively.
 
-use rm_core::credit::{Credit, Malformed};
-use rm_core::id::{ResourceKey, TypeId};
-use rm_core::resource::ResourceType;
+use rm_net::framework::credit::{Credit, Malformed};
+use rm_net::framework::id::{ResourceKey, TypeId};
+use rm_net::framework::resource::ResourceType;
 
 /// A set of seats, one bit per seat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
