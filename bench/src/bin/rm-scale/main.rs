@@ -4,7 +4,7 @@
 //! cargo xtask scale
 //! ```
 //!
-//! docs/reference/performance.md has a summary of the results. Message and hop counts
+//! Message and hop counts
 //! come from a simulation, so they are the same on every machine.
 //!
 //! *Hops* are the sequential messages between a request and its grant. The nodes use the default
