@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ALLOCATOR;
 use crate::clients::{Clients, connect};
+use crate::distkit::Distkit;
 use crate::etcd::{Etcd, EtcdExclusive};
 use crate::helper::{Helper, Role};
 use crate::ours::Ours;
@@ -36,17 +37,19 @@ pub(crate) enum Recipe {
     EtcdExclusive,
     Redis,
     RedisExclusive,
+    Distkit,
     Postgres,
 }
 
 impl Recipe {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Ours,
         Self::Etcd,
         Self::EtcdInMemory,
         Self::EtcdExclusive,
         Self::Redis,
         Self::RedisExclusive,
+        Self::Distkit,
         Self::Postgres,
     ];
 
@@ -54,7 +57,7 @@ impl Recipe {
         match self {
             Self::Ours => Product::Rmd,
             Self::Etcd | Self::EtcdInMemory | Self::EtcdExclusive => Product::Etcd,
-            Self::Redis | Self::RedisExclusive => Product::Redis,
+            Self::Redis | Self::RedisExclusive | Self::Distkit => Product::Redis,
             Self::Postgres => Product::Postgres,
         }
     }
@@ -68,6 +71,7 @@ impl Recipe {
             Self::EtcdExclusive => "etcd mutex, in memory",
             Self::Redis => "Redis",
             Self::RedisExclusive => "Redis SET NX",
+            Self::Distkit => "distkit on Redis",
             Self::Postgres => "PostgreSQL",
         }
     }
@@ -76,18 +80,24 @@ impl Recipe {
     const fn data(self) -> Data {
         match self {
             Self::EtcdInMemory | Self::EtcdExclusive => Data::Memory,
-            Self::Ours | Self::Etcd | Self::Redis | Self::RedisExclusive | Self::Postgres => {
-                Data::Disk
-            }
+            Self::Ours
+            | Self::Etcd
+            | Self::Redis
+            | Self::RedisExclusive
+            | Self::Distkit
+            | Self::Postgres => Data::Disk,
         }
     }
 
     const fn modes(self) -> Modes {
         match self {
             Self::EtcdExclusive | Self::RedisExclusive => Modes::WriteOnly,
-            Self::Ours | Self::Etcd | Self::EtcdInMemory | Self::Redis | Self::Postgres => {
-                Modes::ReadAndWrite
-            }
+            Self::Ours
+            | Self::Etcd
+            | Self::EtcdInMemory
+            | Self::Redis
+            | Self::Distkit
+            | Self::Postgres => Modes::ReadAndWrite,
         }
     }
 
@@ -105,6 +115,7 @@ impl Recipe {
             Self::EtcdExclusive => connect(count, || EtcdExclusive::connect(address)).await,
             Self::Redis => connect(count, || Redis::connect(port)).await,
             Self::RedisExclusive => connect(count, || RedisExclusive::connect(port)).await,
+            Self::Distkit => connect(count, || Distkit::connect(port)).await,
             Self::Postgres => connect(count, || Postgres::connect(port)).await,
         }
     }

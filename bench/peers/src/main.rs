@@ -10,7 +10,7 @@
 //! ```
 //!
 //! docs/reference/performance.md has the results. The `peer` module defines the client interface,
-//! which `ours`, `etcd`, `redis` and `postgres` implement with one or two recipes
+//! which `ours`, `etcd`, `redis`, `distkit` and `postgres` implement with one or two recipes
 //! each. `workload` defines the workloads, and `exclusion` checks mutual exclusion. `server` starts
 //! the servers, `contest` combines these parts, and `results` prints the results. `setting` adds
 //! CPU load or network latency, and `ratios` summarizes several runs.
@@ -45,6 +45,7 @@
 mod clients;
 mod cluster;
 mod contest;
+mod distkit;
 mod etcd;
 mod exclusion;
 mod helper;

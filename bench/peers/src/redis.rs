@@ -151,7 +151,7 @@ async fn connection_of(client: &Client) -> Result<MultiplexedConnection, String>
 /// Creates a client with Nagle's algorithm disabled. The library enables it by default.
 ///
 /// The client does not announce its library, so its first command needs only one round trip.
-fn open(port: u16) -> Result<Client, String> {
+pub(crate) fn open(port: u16) -> Result<Client, String> {
     let info = ("127.0.0.1", port).into_connection_info();
     let info = info.map_err(failed("redis"))?;
     let info =

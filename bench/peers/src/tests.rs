@@ -70,6 +70,11 @@ async fn redis_exclusive_lock_passes_all_workloads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn distkit_rw_lock_passes_all_workloads() {
+    all_workloads(Recipe::Distkit).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgres_advisory_locks_pass_all_workloads() {
     all_workloads(Recipe::Postgres).await;
 }

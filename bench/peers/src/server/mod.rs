@@ -35,7 +35,7 @@ pub(crate) enum Product {
     Rmd,
     /// The lock recipes of etcd's Go client library
     Etcd,
-    /// Redisson-style scripts, and SET NX PX
+    /// Redisson-style scripts, SET NX PX, and the read-write lock of distkit
     Redis,
     /// Advisory locks
     Postgres,
