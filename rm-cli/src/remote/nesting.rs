@@ -6,12 +6,16 @@
 //!
 //! A tag has the process ID and part of the incarnation, because containers can share a host name
 //! and a process ID.
+//!
+//! A call does not wait for a daemon. The variable therefore also names the command's session, and a
+//! process in another session ignores the tags.
 
 use std::env;
 
+use nix::unistd::{Pid, getsid};
 use rm_core::id::{Boot, NOTE_BYTES_MAX};
 
-/// The variable that lists the tags of the enclosing calls, innermost first.
+/// The variable that lists a session, and the tags of the enclosing calls, innermost first.
 pub(crate) const CALLS: &str = "RM_CALLS";
 /// The variable that lists the locks of the enclosing calls.
 pub(crate) const HOLDS: &str = "RM_HOLDS";
@@ -24,7 +28,7 @@ const OPENING: &str = " (inside ";
 pub(crate) fn calls_for_command(boot: Boot) -> String {
     let mut calls = enclosing_calls();
     calls.insert(0, tag(&std::process::id().to_string(), boot));
-    calls.join(" ")
+    format!("{} {}", own_session(), calls.join(" "))
 }
 
 /// Returns the node name `base` with the tags of the enclosing calls, or `None` if there are none.
@@ -50,15 +54,24 @@ fn tag(process: &str, boot: Boot) -> String {
     format!("{process}#{:04x}", boot.0 & 0xffff)
 }
 
+fn own_session() -> String {
+    format!("session={}", getsid(None).map_or(0, Pid::as_raw))
+}
+
 fn enclosing_calls() -> Vec<String> {
     // A script unsets the list of locks for a job that outlives them.
     if env::var_os(HOLDS).is_none() {
         return Vec::new();
     }
 
-    let is_tag = |word: &&str| word.chars().all(|c| c == '#' || c.is_ascii_hexdigit());
     let calls = env::var(CALLS).unwrap_or_default();
-    let tags = calls.split_whitespace().filter(is_tag);
+    let mut words = calls.split_whitespace();
+    if words.next() != Some(&own_session()) {
+        return Vec::new();
+    }
+
+    let is_tag = |word: &&str| word.chars().all(|c| c == '#' || c.is_ascii_hexdigit());
+    let tags = words.filter(is_tag);
     tags.take(DEPTH_MAX).map(String::from).collect()
 }
 
