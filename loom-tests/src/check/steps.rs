@@ -146,7 +146,7 @@ impl Subscriber for StepRecorder {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         // Enabling the library's own spans would change its code path, so the traced execution
         // would differ from the one that failed.
-        let is_step = ["loom", "rm_loom", "rm_core::sync"]
+        let is_step = ["loom", "rm_loom", "rm_core::base::sync"]
             .iter()
             .any(|target| metadata.target().starts_with(target));
         is_step && IS_TRACING.load(Ordering::Relaxed)
