@@ -95,10 +95,10 @@ impl Driver<'_> {
     /// also be asked.
     #[must_use]
     pub fn check_hold(self, query: &HoldQuery) -> (HoldState, Vec<PeerId>) {
-        let table = self.table(query.type_id).filter(|_| !self.is_inherited());
-        table.map_or((HoldState::NotHeld, Vec::new()), |table| {
-            table.check_hold(&query.key, query.token)
-        })
+        match self.table(query.type_id) {
+            Some(table) if !self.is_inherited() => table.check_hold(&query.key, query.token),
+            _ => (HoldState::NotHeld, Vec::new()),
+        }
     }
 
     /// Returns a consistent snapshot of one resource, and each debtor with the mode of its loan.

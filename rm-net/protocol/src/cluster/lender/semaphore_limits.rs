@@ -43,7 +43,7 @@ impl Lender {
 
         let requests = announcement.requests.iter();
         ack.verdicts = requests
-            .map(|it| Driver::of(&domain).on_close_request(it))
+            .map(|request| Driver::of(&domain).on_close_request(request))
             .collect();
         Driver::of(&domain).run_due_limits();
         Some(MemberNote::LimitsAck(Box::new(ack)))
