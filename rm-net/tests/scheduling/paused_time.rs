@@ -81,3 +81,15 @@ async fn lease_ignores_the_paused_clock() {
     tokio::time::advance(HOUR).await;
     assert!(guard.is_valid());
 }
+
+/// A change of the limit is work for the timer, which the background thread may start first.
+#[tokio::test(start_paused = true)]
+async fn paused_clock_does_not_advance_while_the_background_thread_decides_a_try() {
+    for _ in 0..2_000 {
+        let client = Client::in_process();
+        let _held = client.semaphore("slots", 2).acquire_owned(1).await.unwrap();
+        let other_limit = client.semaphore("slots", 3);
+        let error = other_limit.try_acquire(1).await.unwrap_err();
+        assert!(matches!(error, AcquireError::Busy { .. }), "{error}");
+    }
+}

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use rm_core::driver::Driver;
 use rm_core::time::Time;
+use rm_process::Unpoisoned as _;
 
 use crate::context::NodeContext;
 
@@ -81,6 +82,7 @@ impl Service {
             let Some(domain) = context.domain() else {
                 return;
             };
+            let work = context.timer_work.lock().unpoisoned();
             let now = Driver::of(&domain).now();
             Driver::of(&domain).on_deadline(now);
 
@@ -95,6 +97,7 @@ impl Service {
                 pause = if is_busy { SWEEP } else { 2 * pause }.min(pause_max);
                 *sweep_at = now.after(pause);
             }
+            drop(work);
 
             let deadline = Driver::of(&domain).next_deadline().unwrap_or(Time::MAX);
             let now = Driver::of(&domain).now();

@@ -86,6 +86,7 @@ impl RuntimeTimer {
     /// domain no longer exists.
     fn fire(&self) -> Option<Duration> {
         let domain = self.0.context.domain()?;
+        let _work = self.0.context.timer_work.lock().unpoisoned();
         let now = self.0.now();
         Driver::of(&domain).on_deadline(now);
 
