@@ -47,7 +47,6 @@ use crate::deadlock::schedule::ProbeSchedule;
 use crate::error::LostReason;
 use crate::handover::history::History;
 use crate::id::{Class, Note, Order, PeerId, ResourceKey, Stamp, TypeId};
-use crate::inspect::HotResource;
 use crate::item::Item;
 use crate::message::{BLOCKERS_MAX, Blocker, BlockerKind, Blockers, Message, Refusal, Unclaimed};
 use crate::owner::Settings;
@@ -283,11 +282,6 @@ impl DomainContext {
         }
     }
 
-    /// Counts a received recall.
-    pub(super) fn count_recall(&self) {
-        self.tally.count_recall();
-    }
-
     /// Adds to each denied request's list of blockers the debtors that have the credit it needed.
     /// The debtors are listed as holders, ahead of older waiters.
     pub(super) fn report_borrowers<T: ResourceType>(&self, fx: &mut Effects<T>) {
@@ -339,11 +333,6 @@ impl DomainContext {
         let moved = self.tally.count(fx);
         let (type_id, type_name) = T::identity(capital);
         self.hot_keys.count(type_id, type_name, key, moved);
-    }
-
-    /// Returns the resources with the most credit transfers.
-    pub(super) fn hottest(&self, prefix: &[u8]) -> Vec<HotResource> {
-        self.hot_keys.hottest(prefix)
     }
 
     pub(super) fn is_shut(&self) -> bool {

@@ -22,6 +22,7 @@ use crate::owner::{CompactOwner, level_in};
 use crate::resource::ResourceType;
 use crate::runtime::host::check_level;
 use crate::runtime::resource::Resource;
+use crate::runtime::resource::erased::AnyResource;
 use crate::runtime::table::Table;
 use crate::runtime::table::erased::AnyPermit;
 use crate::runtime::table::shard::ShardEntry;
@@ -30,24 +31,10 @@ use crate::sync::Mutex;
 impl<T: ResourceType> AnyPermit for Table<T> {
     fn enforce(&self, shard: usize, late: &mut Vec<ResourceKey>) -> usize {
         self.each_that_may_lend_too_much(shard, |resource| {
-            if resource.can_enforce() {
-                resource.enforce();
-            } else {
+            if !resource.try_enforce() {
                 late.push(resource.key().clone());
             }
         })
-    }
-
-    fn enforce_one(&self, key: &ResourceKey) -> bool {
-        let Some(resource) = self.find(key) else {
-            return false;
-        };
-
-        let can_enforce = resource.can_enforce();
-        if can_enforce {
-            resource.enforce();
-        }
-        !can_enforce
     }
 
     fn note_beyond_rules(&self, found: &mut BTreeSet<PeerId>) {
@@ -183,8 +170,8 @@ impl NotEnforced {
     fn retry_postponed(&mut self, domain: &Domain) {
         for _ in 0..self.postponed.len().min(domain.context().batch) {
             if let Some(resource) = self.postponed.pop_front()
-                && let Some(table) = domain.table(resource.type_id)
-                && table.enforce_one(&resource.key)
+                && let Some(found) = domain.find(resource.type_id, &resource.key)
+                && !found.try_enforce()
             {
                 self.postponed.push_back(resource);
             }

@@ -13,16 +13,16 @@ use std::sync::Arc;
 use super::{Domain, Driver};
 use crate::deadlock::follow;
 use crate::deadlock::follow::{NodeView, Older, ProbeBlockers, TransactionSnapshot, Wait};
+use crate::deadlock::schedule::ProbeSchedule;
 use crate::deadlock::{Cycle, Link, Probe};
-use crate::id::{Incarnation, Order, PeerId, ResourceKey, Token, TypeId};
+use crate::id::{Incarnation, Order, PeerId};
 use crate::message::CREDIT_BYTES_MAX;
-use crate::resource::ResourceType;
 use crate::runtime::context::transaction::LockTransaction;
+use crate::runtime::context::transaction_state::DeadlockSearch;
 use crate::runtime::context::transaction_state::TransactionState;
-use crate::runtime::table::Table;
-use crate::runtime::table::erased::AnyWaits;
 use crate::runtime::trace;
 use crate::runtime::unwind::shielded;
+use crate::sync::MutexGuard;
 use crate::time::Time;
 
 impl Domain {
@@ -39,7 +39,7 @@ impl Domain {
         let is_first = context.probes.send(now, &context.timers, |search| {
             let view = LocalView::new(self);
             let snapshot = view.standing(&search.transaction);
-            if let Some(wait) = self.wait(&search.key, search.token, search.type_id) {
+            if let Some(wait) = self.wait_of(search) {
                 let number = search.transaction.next_probe_number(wait.request);
                 self.handle_probe(&view, None, follow::begin(number, &snapshot, &wait));
             }
@@ -51,9 +51,9 @@ impl Domain {
         }
     }
 
-    /// Describes the local request `token`, or returns `None` if it no longer waits.
-    fn wait(&self, key: &ResourceKey, token: Token, type_id: TypeId) -> Option<Wait> {
-        self.table(type_id)?.wait(key, token)
+    /// Returns the wait-for edge of a local request, if it is still waiting.
+    fn wait_of(&self, search: &DeadlockSearch) -> Option<Wait> {
+        self.find(search.type_id, &search.key)?.wait(search.token)
     }
 
     /// Follows a probe through this node, and forwards it to the next nodes. `from` is `None` for
@@ -104,8 +104,8 @@ impl Domain {
             return;
         };
 
-        let table = self.table(victim.type_id);
-        if table.is_some_and(|table| table.deny_in_cycle(&victim.key, victim.request, &cycle)) {
+        let resource = self.find(victim.type_id, &victim.key);
+        if resource.is_some_and(|resource| resource.deny_in_cycle(victim.request, &cycle)) {
             self.context().tally.count_victim();
             shielded(|| trace::on_deadlock(type_name(victim.type_id), victim, &cycle));
         }
@@ -136,14 +136,14 @@ impl<'a> LocalView<'a> {
         }
     }
 
+    fn schedule(&self) -> MutexGuard<'_, ProbeSchedule> {
+        self.domain.context().schedule.lock()
+    }
+
     /// Counts a visit to a local request. Returns `false` if the budget for visits is exhausted.
     fn step(&self) -> bool {
         let steps = self.steps.replace(self.steps.get() + 1);
-        self.domain
-            .context()
-            .schedule
-            .lock()
-            .may_step(self.now, steps)
+        self.schedule().may_step(self.now, steps)
     }
 }
 
@@ -151,22 +151,20 @@ impl NodeView for LocalView<'_> {
     type Transaction = Arc<TransactionState>;
 
     fn obstacles(&self, from: Option<PeerId>, probe: &Probe) -> ProbeBlockers<Self::Transaction> {
-        let table = self.domain.table(probe.at().type_id);
-        table.map_or_else(ProbeBlockers::default, |table| {
-            table.find_blockers(from, probe)
+        let resource = self.domain.find(probe.at().type_id, &probe.at().key);
+        resource.map_or_else(ProbeBlockers::default, |resource| {
+            resource.find_blockers(from, probe)
         })
     }
 
     fn older(&self, probe: &Probe, request: Order) -> Older<Self::Transaction> {
-        let table = self.domain.table(probe.at().type_id);
-        table.map_or(Older::Gone, |table| table.older(probe, request))
+        let resource = self.domain.find(probe.at().type_id, &probe.at().key);
+        resource.map_or(Older::Gone, |resource| resource.older(probe, request))
     }
 
     fn standing(&self, transaction: &Self::Transaction) -> TransactionSnapshot {
         let (releases, searches) = transaction.snapshot();
-        let waits = searches
-            .iter()
-            .filter_map(|search| self.domain.wait(&search.key, search.token, search.type_id));
+        let waits = searches.iter().filter_map(|one| self.domain.wait_of(one));
         TransactionSnapshot {
             born: transaction.born,
             given_back: releases,
@@ -179,7 +177,7 @@ impl NodeView for LocalView<'_> {
     }
 
     fn admits(&self, probe: &Probe, request: Order) -> bool {
-        let is_new = self.domain.context().schedule.lock().admits(probe, request);
+        let is_new = self.schedule().admits(probe, request);
         is_new && self.step()
     }
 
@@ -188,45 +186,14 @@ impl NodeView for LocalView<'_> {
     }
 
     fn admits_to(&self, probe: &Probe, to: PeerId, want: Option<&Order>) -> bool {
-        self.domain
-            .context()
-            .schedule
-            .lock()
-            .admits_to(probe, to, want)
+        self.schedule().admits_to(probe, to, want)
     }
 
     fn on_first_back(&self, probe: &Probe) -> bool {
-        self.domain.context().schedule.lock().on_first_back(probe)
+        self.schedule().on_first_back(probe)
     }
 
     fn on_second_back(&self, probe: &Probe) -> bool {
-        self.domain.context().schedule.lock().on_second_back(probe)
-    }
-}
-
-impl<T: ResourceType> AnyWaits for Table<T> {
-    fn find_blockers(
-        &self,
-        from: Option<PeerId>,
-        probe: &Probe,
-    ) -> ProbeBlockers<Arc<TransactionState>> {
-        self.find(&probe.at().key)
-            .map_or_else(ProbeBlockers::default, |resource| {
-                resource.find_blockers(from, probe)
-            })
-    }
-
-    fn older(&self, probe: &Probe, request: Order) -> Older<Arc<TransactionState>> {
-        self.find(&probe.at().key)
-            .map_or(Older::Gone, |resource| resource.older(probe, request))
-    }
-
-    fn wait(&self, key: &ResourceKey, token: Token) -> Option<Wait> {
-        self.find(key)?.wait(token)
-    }
-
-    fn deny_in_cycle(&self, key: &ResourceKey, request: Order, cycle: &Arc<Cycle>) -> bool {
-        self.find(key)
-            .is_some_and(|resource| resource.deny_in_cycle(request, cycle))
+        self.schedule().on_second_back(probe)
     }
 }

@@ -26,6 +26,7 @@ use crate::runtime::Host;
 use crate::runtime::own_list::OwnList;
 use crate::runtime::resource::Resource;
 use crate::runtime::resource::debtor_index::DebtorRelation;
+use crate::runtime::resource::erased::AnyResource;
 use crate::runtime::table::Table;
 use crate::runtime::table::erased::{
     AnyTable, FreezeLoans, IsAssignedHere, LenderTable, RemovedLedger, StoreLedger,
@@ -120,8 +121,8 @@ impl<'a> Driver<'a> {
 
     /// Resumes lending a resource whose name the host has [recorded](Host::record_name).
     pub fn resume(self, type_id: TypeId, key: &ResourceKey) {
-        if let Some(table) = self.table(type_id) {
-            table.resume_one(key);
+        if let Some(resource) = self.find(type_id, key) {
+            resource.resume();
         }
     }
 
@@ -193,8 +194,7 @@ impl<'a> Driver<'a> {
     /// Returns the names of the resources that have no state worth keeping.
     #[cfg(feature = "testing")]
     pub fn idle_resources<T: ResourceType>(self) -> Vec<ResourceKey> {
-        let table = self.table(T::ID);
-        let Some(table) = table.and_then(|table| table.as_any().downcast_ref::<Table<T>>()) else {
+        let Some(table) = self.typed_table::<T>(T::ID) else {
             return Vec::new();
         };
 
@@ -329,10 +329,6 @@ impl<T: ResourceType> LenderTable for Table<T> {
         live.len()
     }
 
-    fn resume_one(&self, key: &ResourceKey) {
-        self.find(key).iter().for_each(|resource| resource.resume());
-    }
-
     fn lent_names(&self) -> BTreeSet<ResourceKey> {
         let mut names = BTreeSet::new();
         self.each(|entry| {
@@ -379,17 +375,16 @@ impl<T: ResourceType> Table<T> {
             ShardEntry::Compact(compact, _) => return ledger_of(&self.restore(compact), freeze),
         };
 
-        let mut removed = None;
         resource.lend(|owner, _, fx| {
             if self.context.is_shut() {
                 // A standalone server may hold the lock itself. A ledger cannot describe such
                 // holds, so end them first.
                 owner.shut_down(fx);
             }
-            removed = ledger_of(owner, freeze);
+            let removed = ledger_of(owner, freeze);
             owner.shut_down(fx);
-        });
-        removed
+            removed
+        })
     }
 
     /// Returns the initial state for a resource that has no ledger.
@@ -419,12 +414,6 @@ impl<T: ResourceType> Resource<T> {
                 owner.activate(now, epoch, opening, fx);
             }
         });
-    }
-
-    fn resume(&self) {
-        // An empty closure is enough, because every call to `lend` checks whether the resource may
-        // resume lending.
-        self.lend(|_, _, _| {});
     }
 }
 

@@ -21,26 +21,6 @@ use crate::command::Force;
 use crate::id::{ResourceKey, TypeId};
 use crate::resource::ResourceType;
 use crate::runtime::resource::loans::Lent;
-use crate::runtime::table::Table;
-use crate::runtime::table::erased::AnyRelease;
-
-impl<T: ResourceType> AnyRelease for Table<T> {
-    fn force(&self, key: &ResourceKey, force: Force, reason: &Arc<str>) -> Lent {
-        let resource = self.find(key);
-        resource.map_or_else(Lent::default, |resource| resource.force(force, reason))
-    }
-
-    fn lent(&self, key: &ResourceKey) -> Lent {
-        let resource = self.find(key);
-        resource.map_or_else(Lent::default, |resource| resource.with_owner(Lent::of))
-    }
-
-    fn give_up_loans(&self, reason: &Arc<str>) {
-        for shard in 0..self.shards.len() {
-            self.each_of(shard, |resource| resource.give_up_loan(reason));
-        }
-    }
-}
 
 impl Domain {
     /// Revokes the loans of a resource, even if they are in use. `reason` describes who is revoking
@@ -62,8 +42,8 @@ impl Domain {
         force: Force,
         reason: &Arc<str>,
     ) -> Lent {
-        let table = self.table(type_id);
-        table.map_or_else(Lent::default, |table| table.force(key, force, reason))
+        let resource = self.find(type_id, key);
+        resource.map_or_else(Lent::default, |resource| resource.force(force, reason))
     }
 
     /// Returns the reason that an operator gave for the latest forced release of this resource on
@@ -91,7 +71,7 @@ impl Driver<'_> {
     /// Returns the current loans of a resource.
     #[must_use]
     pub fn lent(self, type_id: TypeId, key: &ResourceKey) -> Lent {
-        let table = self.table(type_id);
-        table.map_or_else(Lent::default, |table| table.lent(key))
+        let resource = self.find(type_id, key);
+        resource.map_or_else(Lent::default, |resource| resource.lent())
     }
 }

@@ -1,17 +1,16 @@
 //! Read-only diagnostic queries on a domain's resources, with results of bounded size.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
 use super::{Domain, Driver};
-use crate::id::{NodeId, PeerId, ResourceKey, Stamp, Token, TypeId, cut_to};
+use crate::id::{NodeId, PeerId, ResourceKey, Token, TypeId, cut_to};
 use crate::inspect::{
     Answer, ENTRIES_MAX, ENTRIES_RESERVED, Entry, EntryKind, HoldQuery, HoldState, LIST_MAX,
     LongWait, Query, ResourceView, Summary, TOP_MAX, TopView,
 };
 use crate::owner::{Owner, WaitingView};
 use crate::resource::{ResourceType, describe_mode};
-use crate::runtime::context::DomainContext;
+use crate::runtime::resource::erased::is_request;
 use crate::runtime::resource::{HoldDetails, Resource};
 use crate::runtime::stats::totals::Totals;
 use crate::runtime::table::Table;
@@ -39,7 +38,87 @@ impl Domain {
         if self.is_inherited() {
             return Answer::Unknown;
         }
-        answer(self.tables(), self.context(), query, names, is_visible)
+
+        match query {
+            Query::List {
+                prefix,
+                after,
+                limit,
+            } => {
+                let limit = (*limit).clamp(1, LIST_MAX) as usize;
+                self.answer_list(prefix, after.as_ref(), limit, is_visible)
+            }
+            Query::Show { type_id, key } if !is_visible(*type_id, key) => Answer::Show(None),
+            Query::Show { type_id, key } => {
+                let shown = Driver::of(self).show(*type_id, key, names);
+                Answer::Show(shown.map(|(view, _)| view))
+            }
+            Query::Top { prefix, limit } => {
+                let limit = (*limit).clamp(1, TOP_MAX) as usize;
+                self.answer_top(prefix, limit, names, is_visible)
+            }
+            Query::Health | Query::Members | Query::Status | Query::Unknown => Answer::Unknown,
+        }
+    }
+
+    /// Returns the page of up to `limit` resources that follows `after`, sorted by type and name.
+    fn answer_list(
+        &self,
+        prefix: &[u8],
+        after: Option<&(TypeId, ResourceKey)>,
+        limit: usize,
+        is_visible: &Visible<'_>,
+    ) -> Answer {
+        let mut resources = Vec::new();
+        let first_type = after.map_or(TypeId(0), |(type_id, _)| *type_id);
+        for (type_id, table) in self.tables().range(first_type..) {
+            // The previous page ended within one type. Later types are listed from their start.
+            let after_key = after
+                .filter(|(after_type, _)| after_type == type_id)
+                .map(|(_, key)| key);
+
+            // Fetch one extra entry to find out whether another page follows.
+            let capacity = limit + 1 - resources.len();
+            resources.extend(table.list(prefix, after_key, capacity, is_visible));
+            if resources.len() > limit {
+                break;
+            }
+        }
+
+        let more = resources.len() > limit;
+        resources.truncate(limit);
+        Answer::List { resources, more }
+    }
+
+    /// Returns the longest waits and the busiest resources, up to `limit` of each.
+    fn answer_top(
+        &self,
+
+        prefix: &[u8],
+        limit: usize,
+        names: &PeerNames<'_>,
+        is_visible: &Visible<'_>,
+    ) -> Answer {
+        let context = self.context();
+        let mut longest = LongestWaits::new(context.host.now(), limit);
+        for table in self.tables().values() {
+            table.waits(prefix, names, &mut longest, is_visible);
+        }
+        longest.trim();
+
+        // Filter after releasing the lock on the table of busiest resources, because `is_visible` may
+        // be slow.
+        let mut hot = context.hot_keys.hottest(prefix);
+        hot.retain(|resource| is_visible(resource.type_id, &resource.key));
+        hot.truncate(limit);
+
+        Answer::Top(Box::new(TopView {
+            node: context.name.clone(),
+            uptime: core::time::Duration::ZERO,
+            hot,
+            omitted: longest.seen - longest.waits.len() as u64,
+            waits: longest.waits,
+        }))
     }
 
     /// Returns statistics on how long debtors have waited for this node's grants since startup,
@@ -71,13 +150,8 @@ impl Domain {
     /// metrics.
     #[must_use]
     pub fn totals_by_type(&self) -> Vec<(&'static str, Totals)> {
-        if self.is_inherited() {
-            return Vec::new();
-        }
-        let tables = self.tables().values();
-        tables
-            .map(|table| (table.type_name(), table.totals()))
-            .collect()
+        let totals = |table: &dyn AnyTable| (table.type_name(), table.totals());
+        self.own_tables().map(totals).collect()
     }
 }
 
@@ -86,19 +160,19 @@ impl Driver<'_> {
     /// them.
     #[must_use]
     pub fn live_count(self) -> u64 {
-        let mut count = 0;
-        self.each(|table| count += table.live_count());
-        count
+        self.own_tables().map(AnyTable::live_count).sum()
     }
 
     /// Returns what this node knows about whether a hold is still live, and the debtors that must
     /// also be asked.
     #[must_use]
     pub fn check_hold(self, query: &HoldQuery) -> (HoldState, Vec<PeerId>) {
-        match self.table(query.type_id) {
-            Some(table) if !self.is_inherited() => table.check_hold(&query.key, query.token),
-            _ => (HoldState::NotHeld, Vec::new()),
-        }
+        let Some(resource) = self.find(query.type_id, &query.key) else {
+            // The resource is not in memory. Do not compare the token with the highest fencing
+            // token of evicted resources, because the token may come from another service.
+            return (HoldState::NotHeld, Vec::new());
+        };
+        resource.check_hold(query.token)
     }
 
     /// Returns a consistent snapshot of one resource, and each debtor with the mode of its loan.
@@ -118,15 +192,15 @@ impl Driver<'_> {
     /// Returns the debtors that have borrowed credit from the resource.
     #[must_use]
     pub fn debtors(self, type_id: TypeId, key: &ResourceKey) -> Vec<PeerId> {
-        let table = self.table(type_id);
-        table.map_or_else(Vec::new, |table| table.debtors(key))
+        let resource = self.find(type_id, key);
+        resource.map_or_else(Vec::new, |resource| resource.debtors())
     }
 
     /// Returns the peers whose requests wait for the resource, each once.
     #[must_use]
     pub fn waiters(self, type_id: TypeId, key: &ResourceKey) -> BTreeSet<PeerId> {
-        let table = self.table(type_id);
-        table.map_or_else(BTreeSet::new, |table| table.waiters(key))
+        let resource = self.find(type_id, key);
+        resource.map_or_else(BTreeSet::new, |resource| resource.waiters())
     }
 
     /// Returns the domain-wide counts of policy decisions, lost holds, claims and recalls, without
@@ -139,95 +213,6 @@ impl Driver<'_> {
             ..self.context().tally.totals()
         }
     }
-}
-
-/// Answers a query about the resources in `types`.
-fn answer(
-    types: &BTreeMap<TypeId, Arc<dyn AnyTable>>,
-    context: &DomainContext,
-    query: &Query,
-    names: &PeerNames<'_>,
-    is_visible: &Visible<'_>,
-) -> Answer {
-    match query {
-        Query::List {
-            prefix,
-            after,
-            limit,
-        } => {
-            let limit = (*limit).clamp(1, LIST_MAX) as usize;
-            answer_list(types, prefix, after.as_ref(), limit, is_visible)
-        }
-        Query::Show { type_id, key } if !is_visible(*type_id, key) => Answer::Show(None),
-        Query::Show { type_id, key } => {
-            let shown = types.get(type_id).and_then(|table| table.show(key, names));
-            Answer::Show(shown.map(|(view, _)| view))
-        }
-        Query::Top { prefix, limit } => {
-            let limit = (*limit).clamp(1, TOP_MAX) as usize;
-            answer_top(types, context, prefix, limit, names, is_visible)
-        }
-        Query::Health | Query::Members | Query::Status | Query::Unknown => Answer::Unknown,
-    }
-}
-
-/// Returns the page of up to `limit` resources that follows `after`, sorted by type and name.
-fn answer_list(
-    types: &BTreeMap<TypeId, Arc<dyn AnyTable>>,
-    prefix: &[u8],
-    after: Option<&(TypeId, ResourceKey)>,
-    limit: usize,
-    is_visible: &Visible<'_>,
-) -> Answer {
-    let mut resources = Vec::new();
-    let first_type = after.map_or(TypeId(0), |(type_id, _)| *type_id);
-    for (type_id, table) in types.range(first_type..) {
-        // The previous page ended within one type. Later types are listed from their start.
-        let after_key = after
-            .filter(|(after_type, _)| after_type == type_id)
-            .map(|(_, key)| key);
-
-        // Fetch one extra entry to find out whether another page follows.
-        let capacity = limit + 1 - resources.len();
-        resources.extend(table.list(prefix, after_key, capacity, is_visible));
-        if resources.len() > limit {
-            break;
-        }
-    }
-
-    let more = resources.len() > limit;
-    resources.truncate(limit);
-    Answer::List { resources, more }
-}
-
-/// Returns the longest waits and the busiest resources, up to `limit` of each.
-fn answer_top(
-    types: &BTreeMap<TypeId, Arc<dyn AnyTable>>,
-    context: &DomainContext,
-    prefix: &[u8],
-    limit: usize,
-    names: &PeerNames<'_>,
-    is_visible: &Visible<'_>,
-) -> Answer {
-    let mut longest = LongestWaits::new(context.host.now(), limit);
-    for table in types.values() {
-        table.waits(prefix, names, &mut longest, is_visible);
-    }
-    longest.trim();
-
-    // Filter after releasing the lock on the table of busiest resources, because `is_visible` may
-    // be slow.
-    let mut hot = context.hottest(prefix);
-    hot.retain(|resource| is_visible(resource.type_id, &resource.key));
-    hot.truncate(limit);
-
-    Answer::Top(Box::new(TopView {
-        node: context.name.clone(),
-        uptime: core::time::Duration::ZERO,
-        hot,
-        omitted: longest.seen - longest.waits.len() as u64,
-        waits: longest.waits,
-    }))
 }
 
 impl<T: ResourceType> AnyInspect for Table<T> {
@@ -268,38 +253,6 @@ impl<T: ResourceType> AnyInspect for Table<T> {
             self.walks.keep(cursor, before.key.clone());
         }
         found
-    }
-
-    fn debtors(&self, key: &ResourceKey) -> Vec<PeerId> {
-        self.find(key).map_or_else(Vec::new, |resource| {
-            resource.with_owner(|owner| owner.loans().map(|(peer, _)| peer).collect())
-        })
-    }
-
-    fn waiters(&self, key: &ResourceKey) -> BTreeSet<PeerId> {
-        let Some(resource) = self.find(key) else {
-            return BTreeSet::new();
-        };
-        resource.with_owner(|owner| {
-            let requests = owner.waiting().filter(is_request);
-            requests.filter_map(|request| request.debtor).collect()
-        })
-    }
-
-    fn check_hold(&self, key: &ResourceKey, token: u64) -> (HoldState, Vec<PeerId>) {
-        let Some(resource) = self.find(key) else {
-            // The resource is not in memory. Do not compare the token with the highest fencing
-            // token of evicted resources, because the token may come from another service.
-            return (HoldState::NotHeld, Vec::new());
-        };
-
-        // A hold whose lease has expired must not be reported as live, even if no timer has fired.
-        resource.expire_holds();
-        resource.with_owner(|owner| {
-            let held = owner.holds().map(|(_, hold)| hold.fence);
-            let state = HoldState::of(token, owner.fence().now(), held);
-            (state, owner.loans().map(|(peer, _)| peer).collect())
-        })
     }
 
     fn waits(
@@ -527,11 +480,6 @@ fn rare_modes_first<I, M: Eq>(items: impl Iterator<Item = I>, mode_of: impl Fn(&
         }
     }
     items
-}
-
-/// Returns `false` for a prefetch, which has no caller and waits for no holder.
-fn is_request<L>(waiting: &WaitingView<'_, L>) -> bool {
-    waiting.order.stamp != Stamp::PREFETCH
 }
 
 /// Builds the diagnostic entry for a waiting request. If a debtor forwarded the request on behalf

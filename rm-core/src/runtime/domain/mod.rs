@@ -20,6 +20,7 @@ pub(crate) mod relay;
 mod sessions;
 pub(super) mod shutdown;
 
+use core::any::Any;
 use core::fmt;
 use core::ops::Deref;
 use std::collections::BTreeMap;
@@ -47,6 +48,7 @@ use super::table::Table;
 use super::table::erased::AnyTable;
 use crate::id::{ResourceKey, Stamp, TypeId};
 use crate::resource::{FIRST_CUSTOM_ID, ResourceType, assert_registrable};
+use crate::runtime::resource::erased::AnyResource;
 use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::time::Time;
 use crate::timestamp::HybridClock;
@@ -417,20 +419,31 @@ impl Domain {
         (!self.is_inherited()).then_some(&**table)
     }
 
+    /// Returns the table with the ID `type_id` if its resources have the type `T`.
+    fn typed_table<T: ResourceType>(&self, type_id: TypeId) -> Option<&Table<T>> {
+        let table: &dyn Any = self.table(type_id)?;
+        table.downcast_ref()
+    }
+
+    /// Returns a resource of any type, if it is in memory.
+    pub(super) fn find(&self, type_id: TypeId, key: &ResourceKey) -> Option<Arc<dyn AnyResource>> {
+        self.table(type_id)?.find_any(key)
+    }
+
     /// Passes an event to the resource table of every type.
     pub(super) fn broadcast(&self, event: NodeEvent<'_>) {
         self.each(|table| table.on_event(event));
     }
 
     /// Calls `visit` with the resource table of every type. Does nothing in a forked child.
-    pub(super) fn each(&self, mut visit: impl FnMut(&dyn AnyTable)) {
-        if self.is_inherited() {
-            return;
-        }
-        self.types()
-            .tables
-            .values()
-            .for_each(|table| visit(&**table));
+    pub(super) fn each(&self, visit: impl FnMut(&dyn AnyTable)) {
+        self.own_tables().for_each(visit);
+    }
+
+    /// Returns all tables, or none if the domain was inherited through `fork`.
+    pub(super) fn own_tables(&self) -> impl Iterator<Item = &dyn AnyTable> {
+        let tables = (!self.is_inherited()).then(|| self.tables().values());
+        tables.into_iter().flatten().map(|table| &**table)
     }
 }
 
@@ -445,14 +458,10 @@ impl Driver<'_> {
             return Err(AcquireError::Inherited);
         }
 
-        let table: &Table<T> = self
-            .tables()
-            .get(&id)
-            .and_then(|table| table.as_any().downcast_ref())
-            .ok_or_else(|| {
-                crate::monitor::on_missing_type(id);
-                AcquireError::NotRegistered { type_name: T::NAME }
-            })?;
+        let table = self.typed_table(id).ok_or_else(|| {
+            crate::monitor::on_missing_type(id);
+            AcquireError::NotRegistered { type_name: T::NAME }
+        })?;
 
         let resource = table.resource(key).ok_or(AcquireError::Refused)?;
         Ok(Handle {
@@ -498,10 +507,7 @@ impl Driver<'_> {
     /// Returns `true` if any resource is running out of fencing tokens in the current epoch.
     #[must_use]
     pub fn needs_epoch(self) -> bool {
-        self.types()
-            .tables
-            .values()
-            .any(|table| table.needs_epoch())
+        self.tables().values().any(|table| table.needs_epoch())
     }
 
     /// Advances the hybrid clock to account for a peer's highest timestamp.
@@ -581,9 +587,7 @@ impl Driver<'_> {
     /// Returns the approximate number of resources, without visiting them.
     #[must_use]
     pub fn resource_count(self) -> u64 {
-        let mut count = 0;
-        self.each(|table| count += table.resource_count());
-        count
+        self.own_tables().map(AnyTable::resource_count).sum()
     }
 }
 

@@ -104,22 +104,22 @@ impl Driver<'_> {
     /// Returns the ID of the loan under which this node has credit of a resource.
     #[must_use]
     pub fn borrowed_loan(self, type_id: TypeId, key: &ResourceKey) -> Option<LoanId> {
-        self.table(type_id)?.borrowed_loan(key)
+        self.find(type_id, key)?.borrowed_loan()
     }
 
     /// Returns the time until which a proxy may rely on its loan `loan` from this relay. Returns
     /// `None` if the relay has lost the loan's credit.
     #[must_use]
     pub fn lent_until(self, type_id: TypeId, key: &ResourceKey, loan: LoanId) -> Option<Time> {
-        let table = self.table(type_id)?;
-        let deadline = table.lent_until(key, loan)?;
+        let lent_until = || self.find(type_id, key)?.lent_until(loan);
+        let deadline = lent_until()?;
 
         // A refused claim waits for every promise, so record this one before the final check.
         let mut routes = self.context().routes();
         routes.promised = routes.promised.max(Some(deadline));
         drop(routes);
 
-        Some(table.lent_until(key, loan)?.min(deadline))
+        Some(lent_until()?.min(deadline))
     }
 
     /// Decides which credit this relay withholds, and finds the debtors that have any of it. Call

@@ -32,18 +32,15 @@ impl Driver<'_> {
 
     /// Counts the waiting requests of `debtor`, or of all debtors if it is `None`.
     fn count_wants(self, debtor: Option<PeerId>) -> u64 {
-        let mut wants = 0;
-        self.each(|table| wants += table.count_wants(debtor));
-        wants
+        let tables = self.own_tables();
+        tables.map(|table| table.count_wants(debtor)).sum()
     }
 
     /// Counts the guards whose credit was borrowed or claimed over the session with `peer`. Visits
     /// every resource.
     #[must_use]
     pub fn holds_over(self, peer: PeerId) -> u64 {
-        let mut holds = 0;
-        self.each(|table| holds += table.holds_over(peer));
-        holds
+        self.own_tables().map(|table| table.holds_over(peer)).sum()
     }
 
     /// Returns `true` if any guard holds credit that was borrowed or claimed over the session with
@@ -84,10 +81,7 @@ impl Driver<'_> {
     /// Asks the debtors to return their idle loans. Each step of the iterator visits one shard,
     /// and skips the debtors whose send queues are full. No holder is notified.
     pub fn recall_idle(self) -> impl Iterator<Item = ()> + Send {
-        let tables = self
-            .0
-            .type_ids()
-            .filter_map(move |type_id| self.0.table(type_id));
+        let tables = self.0.own_tables();
         tables.flat_map(|table| (0..table.shards()).map(|shard| table.recall_idle(shard)))
     }
 
@@ -125,10 +119,8 @@ impl Driver<'_> {
         // Use the earliest lease deadline, because this code does not know which creditor lent
         // which credit.
         let mut routes = self.context().routes();
-        let deadline = routes
-            .leases()
-            .filter_map(|link| link.lease.deadline())
-            .min();
+        let deadlines = routes.leases().filter_map(|link| link.lease.deadline());
+        let deadline = deadlines.min();
         drop(routes);
 
         let now = self.context().host.now();
@@ -190,12 +182,11 @@ impl Driver<'_> {
         self.context().announced_capitals.remove(peer);
 
         let mut count = 0;
-        self.each(|table| {
-            let shards = 0..table.shards();
-            count += shards
-                .map(|shard| table.on_debtor_down(shard, peer))
-                .sum::<usize>();
-        });
+        for table in self.own_tables() {
+            for shard in 0..table.shards() {
+                count += table.on_debtor_down(shard, peer);
+            }
+        }
 
         // Only now is it certain that the debtor gets no further loan.
         if let Some(list) = self.context().own_list.get() {

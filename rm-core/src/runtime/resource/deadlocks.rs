@@ -15,14 +15,26 @@ use crate::resource::ResourceType;
 use crate::runtime::context::transaction_state::{DeadlockSearch, TransactionState};
 use crate::time::Time;
 
-impl<T: ResourceType> Resource<T> {
+/// The type-erased resource operations for deadlock detection.
+pub(in crate::runtime) trait AnyWaits {
     /// Returns the holders and waiters that definitely block the request that a deadlock probe is
     /// examining. `from` is the peer that sent the probe, or `None` for a local probe.
-    pub(in crate::runtime) fn find_blockers(
-        &self,
-        from: Option<PeerId>,
-        probe: &Probe,
-    ) -> ProbeBlockers<Arc<TransactionState>> {
+    fn find_blockers(&self, from: Option<PeerId>, probe: &Probe) -> ProbeBlockers<SharedState>;
+    /// Returns the older request `request` if it blocks the request that a deadlock probe is
+    /// examining.
+    fn older(&self, probe: &Probe, request: Order) -> Older<SharedState>;
+    /// Returns the wait-for edge of a local request, if it is still waiting.
+    fn wait(&self, token: Token) -> Option<Wait>;
+    /// Denies a request that is part of a deadlock. Returns `true` if the request was still
+    /// waiting.
+    fn deny_in_cycle(&self, request: Order, cycle: &Arc<Cycle>) -> bool;
+}
+
+/// The state of a lock transaction, which its requests and holds share.
+type SharedState = Arc<TransactionState>;
+
+impl<T: ResourceType> AnyWaits for Resource<T> {
+    fn find_blockers(&self, from: Option<PeerId>, probe: &Probe) -> ProbeBlockers<SharedState> {
         let Ok(level) = probe.level.read_level::<T::Credit, T::Level>() else {
             return ProbeBlockers::default();
         };
@@ -46,10 +58,8 @@ impl<T: ResourceType> Resource<T> {
             (probe.may_visit(holder.born) && holder.is_waiting()).then_some(holder.born)
         });
 
-        let holders = found
-            .holds
-            .iter()
-            .filter_map(|&token| inner.slots.transaction(token));
+        let holds = found.holds.iter();
+        let holders = holds.filter_map(|&token| inner.slots.transaction(token));
         let holders = holders.cloned().collect();
         self.unlock(inner);
 
@@ -61,13 +71,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Returns the older request `request` if it blocks the request that a deadlock probe is
-    /// examining.
-    pub(in crate::runtime) fn older(
-        &self,
-        probe: &Probe,
-        request: Order,
-    ) -> Older<Arc<TransactionState>> {
+    fn older(&self, probe: &Probe, request: Order) -> Older<SharedState> {
         let Ok(level) = probe.level.read_level::<T::Credit, T::Level>() else {
             return Older::Gone;
         };
@@ -76,9 +80,8 @@ impl<T: ResourceType> Resource<T> {
         let found = match inner.owner.requester_of(request) {
             Some(Err(peer)) => Older::Below(peer),
             Some(Ok(_)) => {
-                let tokens = inner
-                    .owner
-                    .older_conflicts(request..probe.at().request, &level);
+                let orders = request..probe.at().request;
+                let tokens = inner.owner.older_conflicts(orders, &level);
                 let waits = tokens.into_iter().filter_map(|token| {
                     let transaction = inner.slots.transaction(token).cloned();
                     Some((transaction, self.wait_of(&inner, token)?))
@@ -92,14 +95,32 @@ impl<T: ResourceType> Resource<T> {
         found
     }
 
-    /// Returns the wait-for edge of a local request, if it is still waiting.
-    pub(in crate::runtime) fn wait(&self, token: Token) -> Option<Wait> {
+    fn wait(&self, token: Token) -> Option<Wait> {
         let inner = self.lock();
         let wait = self.wait_of(&inner, token);
         self.unlock(inner);
         wait
     }
 
+    fn deny_in_cycle(&self, request: Order, cycle: &Arc<Cycle>) -> bool {
+        self.input(|inner, now| {
+            let Some(Ok(token)) = inner.owner.requester_of(request) else {
+                return false;
+            };
+
+            // Canceling reports no outcome, so the denial is added here.
+            let is_denied = inner.owner.cancel(now, token, &mut inner.fx);
+            if is_denied {
+                let circle = Arc::clone(cycle);
+                let why = Denied::InCircle { circle };
+                inner.fx.push(Effect::Deny { token, why });
+            }
+            is_denied
+        })
+    }
+}
+
+impl<T: ResourceType> Resource<T> {
     /// Like `wait`, for a caller that already holds the lock.
     fn wait_of(&self, inner: &ResourceState<T>, token: Token) -> Option<Wait> {
         let waiting = inner.owner.asked_by(token)?;
@@ -110,25 +131,6 @@ impl<T: ResourceType> Resource<T> {
             level: T::encode_level(waiting.level, &self.capital),
             note: waiting.note.cloned(),
         })
-    }
-
-    /// Denies a request that is part of a deadlock. Returns `true` if the request was still
-    /// waiting.
-    pub(in crate::runtime) fn deny_in_cycle(&self, request: Order, cycle: &Arc<Cycle>) -> bool {
-        let mut is_denied = false;
-        self.input(|inner, now| {
-            if let Some(Ok(token)) = inner.owner.requester_of(request) {
-                is_denied = inner.owner.cancel(now, token, &mut inner.fx);
-
-                // Canceling reports no outcome, so the denial is added here.
-                let cycle = Arc::clone(cycle);
-                let why = Denied::InCircle { circle: cycle };
-                if is_denied {
-                    inner.fx.push(Effect::Deny { token, why });
-                }
-            }
-        });
-        is_denied
     }
 
     /// Adds a hold to a lock transaction, unless it already belongs to one.

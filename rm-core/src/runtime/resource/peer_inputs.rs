@@ -123,7 +123,7 @@ impl<T: ResourceType> Resource<T> {
         if let Message::Recall { steps, .. } = message
             && let Some(first) = steps.first()
         {
-            self.context.count_recall();
+            self.context.tally.count_recall();
 
             if trace::may_listen(Level::DEBUG) {
                 let peer = self.context.host.peer_name(from);

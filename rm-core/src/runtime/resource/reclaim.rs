@@ -199,14 +199,13 @@ impl<T: ResourceType> Resource<T> {
             (!owner.is_kept_by_value()).then_some(peer)
         };
 
-        let mut is_sent = false;
         self.input_unused(|inner, _| {
             let peer = debtor.or_else(|| any_debtor(&inner.owner));
-            if let Some(peer) = peer.filter(|&peer| self.can_receive_recall(peer)) {
-                is_sent = inner.owner.recall_if_idle(peer, number, &mut inner.fx);
-            }
-        });
-        is_sent
+            peer.is_some_and(|peer| {
+                self.can_receive_recall(peer)
+                    && inner.owner.recall_if_idle(peer, number, &mut inner.fx)
+            })
+        })
     }
 
     /// Returns `true` if `debtor` may be sent an idle recall. Another debtor's requests must not

@@ -68,11 +68,10 @@ impl<T: ResourceType> Resource<T> {
 
         // One invalid message rejects the whole state.
         let items = saved.iter().cloned().filter_map(reassemble);
-        let mut is_loaded = false;
-        if let Some(messages) = items.map(decode).collect() {
-            self.input(|inner, now| is_loaded = inner.owner.load(now, messages, &mut inner.fx));
-        }
-        is_loaded
+        let Some(messages) = items.map(decode).collect() else {
+            return false;
+        };
+        self.lend(|owner, now, fx| owner.load(now, messages, fx))
     }
 
     /// Takes a hold of the previous process from the loaded credit, and returns its key and its
@@ -86,14 +85,11 @@ impl<T: ResourceType> Resource<T> {
     ) -> Option<(HoldKey, u64)> {
         let note = self.note(level, label, None);
 
-        let mut restored = None;
         self.input(|inner, _| {
             let token = inner.slots.vacant();
-            let fence = inner.owner.load_hold(token, level, fence, since, note);
-            restored = fence.map(|fence| (inner.slots.insert(SlotState::Held(fence)), fence));
-        });
-
-        let (token, fence) = restored?;
-        Some((HoldKey::Slot(token), fence))
+            let fence = inner.owner.load_hold(token, level, fence, since, note)?;
+            let token = inner.slots.insert(SlotState::Held(fence));
+            Some((HoldKey::Slot(token), fence))
+        })
     }
 }

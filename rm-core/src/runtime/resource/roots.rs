@@ -136,8 +136,11 @@ impl<T: ResourceType> Resource<T> {
 
     /// Calls `f` with the resource's state machine and carries out the actions that it requests.
     /// Used on a node that lends the resource as its root.
-    pub(in crate::runtime) fn lend(&self, f: impl FnOnce(&mut Owner<T>, Time, &mut Effects<T>)) {
-        self.input(|inner, now| f(&mut inner.owner, now, &mut inner.fx));
+    pub(in crate::runtime) fn lend<R>(
+        &self,
+        f: impl FnOnce(&mut Owner<T>, Time, &mut Effects<T>) -> R,
+    ) -> R {
+        self.input(|inner, now| f(&mut inner.owner, now, &mut inner.fx))
     }
 }
 

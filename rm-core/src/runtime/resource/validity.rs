@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use super::{Resource, ResourceState};
-use crate::id::{LoanId, PeerId};
+use crate::id::PeerId;
 use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::runtime::routing::routes::{CreditorLink, LeaseReview};
@@ -29,16 +29,6 @@ impl<T: ResourceType> Resource<T> {
             let deadline = link.map(|link| link.lease.deadline().unwrap_or(Time::ZERO));
             deadline.map(|deadline| deadline.since(now))
         })
-    }
-
-    /// Returns the deadline of the lease that covers the loan `loan` to a relay's debtor.
-    pub(in crate::runtime) fn lent_until(&self, loan: LoanId) -> Option<Time> {
-        let mut deadline = None;
-        self.input_unused(|inner, _| {
-            let link = inner.link.as_ref().filter(|_| inner.owner.backs(loan));
-            deadline = link.and_then(|link| link.lease.deadline());
-        });
-        deadline
     }
 
     /// Returns `true` if the resource has credit, a request or a claim at `creditor`.

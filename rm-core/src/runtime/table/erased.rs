@@ -5,23 +5,19 @@ use core::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use crate::command::Force;
 use crate::credit::Opaque;
-use crate::deadlock::follow::{Older, ProbeBlockers, Wait};
-use crate::deadlock::{Cycle, Probe};
 use crate::error::PeerMisbehaved;
 use crate::handover::history::History;
 use crate::handover::pseudo_debtors::PseudoDebtor;
 use crate::handover::summary::NameSummary;
-use crate::id::{LoanId, NodeId, Order, PeerId, ResourceKey, Token, TypeId};
-use crate::inspect::{HoldState, LongWait, ResourceView, Summary};
+use crate::id::{LoanId, NodeId, Order, PeerId, ResourceKey, TypeId};
+use crate::inspect::{LongWait, ResourceView, Summary};
 use crate::item::Item;
 use crate::ledger::Ledger;
 use crate::modes::ModeTable;
 use crate::owner::ShutdownStage;
 use crate::runtime::context::shutdown_report::{Draining, ShutdownReport};
-use crate::runtime::context::transaction_state::TransactionState;
-use crate::runtime::resource::loans::Lent;
+use crate::runtime::resource::erased::AnyResource;
 use crate::runtime::routing::node_event::NodeEvent;
 use crate::runtime::routing::routes::{Connect, LeaseReview};
 use crate::runtime::stats::totals::Totals;
@@ -31,9 +27,10 @@ use crate::time::Time;
 /// A table of any resource type. Message handling uses this interface because it does not know the
 /// credit type.
 pub(in crate::runtime) trait AnyTable:
-    AnyInspect + AnyLeases + AnyLimits + AnyPermit + AnyRelease + AnyWaits + LenderTable + Send + Sync
+    Any + AnyInspect + AnyLeases + AnyLimits + AnyPermit + LenderTable + Send + Sync
 {
-    fn as_any(&self) -> &dyn Any;
+    /// Returns the resource `key`, if it is in memory.
+    fn find_any(&self, key: &ResourceKey) -> Option<Arc<dyn AnyResource>>;
     /// Passes a peer's message to its resource. `now` is the message's arrival time, if known.
     fn deliver(&self, now: Option<Time>, from: PeerId, item: Item) -> Result<(), PeerMisbehaved>;
     /// Passes an event to each affected resource.
@@ -114,10 +111,6 @@ pub(in crate::runtime) trait AnyInspect {
         key: &ResourceKey,
         names: &PeerNames<'_>,
     ) -> Option<(ResourceView, Vec<(PeerId, String)>)>;
-    fn debtors(&self, key: &ResourceKey) -> Vec<PeerId>;
-    fn waiters(&self, key: &ResourceKey) -> BTreeSet<PeerId>;
-    /// Returns the state of the hold with `token` at this node, and the resource's debtors.
-    fn check_hold(&self, key: &ResourceKey, token: u64) -> (HoldState, Vec<PeerId>);
     /// Adds to `longest` the requests that are waiting on this node for resources whose name starts
     /// with `prefix`.
     fn waits(
@@ -171,9 +164,6 @@ pub(in crate::runtime) trait AnyPermit {
     /// Revokes forbidden loans in one shard. Returns the number of resources visited. Resources
     /// whose debtors cannot be notified yet are added to `late`.
     fn enforce(&self, shard: usize, late: &mut Vec<ResourceKey>) -> usize;
-    /// Enforces the access rules for one resource whose debtors could not be notified earlier.
-    /// Returns `true` if it must be postponed again.
-    fn enforce_one(&self, key: &ResourceKey) -> bool;
     fn note_beyond_rules(&self, found: &mut BTreeSet<PeerId>);
 }
 
@@ -183,14 +173,12 @@ pub(in crate::runtime) trait AnyLeases {
     fn needs(&self, creditor: PeerId) -> bool;
     /// Returns idle credit until a send queue is full. Returns `true` if no idle credit remains.
     fn return_idle(&self) -> bool;
+    /// Gives up all borrowed credit, as if the creditors had revoked it for `reason`.
+    fn give_up_loans(&self, reason: &Arc<str>);
     /// Asks the debtors of one shard's resources to return their idle loans.
     fn recall_idle(&self, shard: usize);
     /// Applies the state of `leases` to a relay's resources, and collects each lease's debtors.
     fn review_loans(&self, leases: &mut [LeaseReview]);
-    /// Returns the ID of the loan under which this node has credit of the resource `key`.
-    fn borrowed_loan(&self, key: &ResourceKey) -> Option<LoanId>;
-    /// Returns the deadline of the lease that covers the loan `loan` to a relay's debtor.
-    fn lent_until(&self, key: &ResourceKey, loan: LoanId) -> Option<Time>;
     /// Calls `f` with each resource that is lent to `debtor`, and with the number of other nodes'
     /// requests that wait for it.
     fn each_lent_to(&self, debtor: PeerId, f: &mut dyn FnMut(&ResourceKey, usize));
@@ -209,28 +197,6 @@ pub(in crate::runtime) trait AnyLimits {
     fn on_close_request(&self, request: &CloseRequest) -> Verdict;
     /// Carries out the decisions that are due immediately.
     fn run_due_limits(&self);
-}
-
-/// The type-erased table operations for forced release.
-pub(in crate::runtime) trait AnyRelease {
-    fn force(&self, key: &ResourceKey, force: Force, reason: &Arc<str>) -> Lent;
-    fn lent(&self, key: &ResourceKey) -> Lent;
-    fn give_up_loans(&self, reason: &Arc<str>);
-}
-
-/// The type-erased table operations for deadlock detection.
-pub(in crate::runtime) trait AnyWaits {
-    fn find_blockers(
-        &self,
-        from: Option<PeerId>,
-        probe: &Probe,
-    ) -> ProbeBlockers<Arc<TransactionState>>;
-    fn older(&self, probe: &Probe, request: Order) -> Older<Arc<TransactionState>>;
-    /// Returns the wait-for edge of a local request, if it is still waiting.
-    fn wait(&self, key: &ResourceKey, token: Token) -> Option<Wait>;
-    /// Denies a request that is part of a deadlock. Returns `true` if the request was still
-    /// waiting.
-    fn deny_in_cycle(&self, key: &ResourceKey, request: Order, cycle: &Arc<Cycle>) -> bool;
 }
 
 /// A function that returns the holder and the expiry time of a peer's loans. The peer is a session
@@ -281,7 +247,6 @@ pub(in crate::runtime) trait LenderTable {
     fn list_used(&self, shard: usize, debtor: PeerId, names: &mut Vec<ResourceKey>);
     /// Resumes lending for the resources of one shard. Returns the number of resources visited.
     fn resume(&self, shard: usize) -> usize;
-    fn resume_one(&self, key: &ResourceKey);
     fn has_doubts(&self) -> bool;
     /// Returns the names of the resources that have a loan.
     fn lent_names(&self) -> BTreeSet<ResourceKey>;

@@ -1,6 +1,5 @@
 //! A table's input handlers, which dispatch messages and node events to the affected resources.
 
-use core::any::Any;
 use core::cell::Cell;
 use std::sync::{Arc, Weak};
 
@@ -23,6 +22,7 @@ use crate::runtime::context::refusal_of;
 use crate::runtime::context::shutdown_report::{Draining, ShutdownReport};
 use crate::runtime::resource::Resource;
 use crate::runtime::resource::debtor_index::DebtorRelation;
+use crate::runtime::resource::erased::AnyResource;
 use crate::runtime::routing::fragments;
 use crate::runtime::routing::node_event::NodeEvent;
 use crate::runtime::routing::routes::{Adoption, Connect};
@@ -33,8 +33,8 @@ use crate::sync::Ordering;
 use crate::time::Time;
 
 impl<T: ResourceType> AnyTable for Table<T> {
-    fn as_any(&self) -> &dyn Any {
-        self
+    fn find_any(&self, key: &ResourceKey) -> Option<Arc<dyn AnyResource>> {
+        Some(self.find(key)?)
     }
 
     fn deliver(
@@ -190,9 +190,9 @@ impl<T: ResourceType> AnyTable for Table<T> {
         drain: &Arc<dyn Draining>,
     ) -> usize {
         let mut affected = 0;
-        self.each_of(shard, |resource| {
+        for resource in &self.live_or_expanded(&self.shards[shard], &|_| true) {
             affected += usize::from(resource.shut_down_gracefully(order, stage, Some(drain)));
-        });
+        }
         affected
     }
 

@@ -31,10 +31,10 @@ use crate::owner::{CompactOwner, Owner};
 use crate::resource::{Lending, ResourceType};
 use crate::runtime::resource::Resource;
 use crate::runtime::resource::debtor_index::DebtorRelation;
+use crate::runtime::resource::erased::AnyResource;
 use crate::runtime::routing::routes::LeaseReview;
 use crate::runtime::table::erased::AnyTable as _;
 use crate::sync::Mutex;
-use crate::time::Time;
 
 /// Maximum number of compact resources that are expanded at a time when a debtor's session ends.
 const EXPANDED_MAX: usize = 256;
@@ -80,9 +80,7 @@ impl<T: ResourceType> AnyLeases for Table<T> {
         let shard = &self.shards[shard];
         let resources = self.live_or_expanded(shard, &|owner| owner.debtors() > 0);
         for resource in &resources {
-            let debtors: Vec<_> =
-                resource.with_owner(|owner| owner.loans().map(|(debtor, _)| debtor).collect());
-            for debtor in debtors {
+            for debtor in resource.debtors() {
                 resource.recall_if_idle(Some(debtor), self.next_recall_number());
             }
         }
@@ -104,12 +102,12 @@ impl<T: ResourceType> AnyLeases for Table<T> {
         }
     }
 
-    fn borrowed_loan(&self, key: &ResourceKey) -> Option<LoanId> {
-        self.find(key)?.with_owner(Owner::borrowed_loan)
-    }
-
-    fn lent_until(&self, key: &ResourceKey, loan: LoanId) -> Option<Time> {
-        self.find(key)?.lent_until(loan)
+    fn give_up_loans(&self, reason: &Arc<str>) {
+        for shard in &self.shards {
+            for resource in &self.live_or_expanded(shard, &|_| true) {
+                resource.give_up_loan(reason);
+            }
+        }
     }
 
     fn each_lent_to(&self, debtor: PeerId, f: &mut dyn FnMut(&ResourceKey, usize)) {

@@ -424,18 +424,6 @@ impl<T: ResourceType> Table<T> {
         awaited.collect::<Vec<_>>().iter().for_each(f);
     }
 
-    /// Expands all resources of one shard and calls `f` for each, without holding the shard's lock.
-    pub(super) fn each_of(&self, shard: usize, f: impl FnMut(&Arc<Resource<T>>)) {
-        let all: Vec<_> = {
-            let mut shard = self.shards[shard].lock();
-            let view_epoch = shard.seen;
-            let expanded = shard.iter_mut().map(|entry| self.wake(entry, view_epoch));
-            expanded.collect()
-        };
-
-        all.iter().for_each(f);
-    }
-
     pub(super) fn shard(&self, key: &ResourceKey) -> &Mutex<Shard<T>> {
         &self.shards[self.shard_of(key)]
     }
