@@ -357,10 +357,8 @@ impl fmt::Display for Holder {
             BlockerKind::Older => "asked for earlier",
             BlockerKind::Silent => "possibly held",
             BlockerKind::Rule if self.is_undecided() => {
-                return write!(
-                    f,
-                    "possible deadlock: an older conversion needs part of this hold"
-                );
+                let text = "possible deadlock: an older conversion needs part of this hold";
+                return f.write_str(text);
             }
             BlockerKind::Rule => return f.write_str(&escape_text(&describe_rule(self))),
         };
@@ -438,15 +436,9 @@ fn describe_cycle(members: &[Holder]) -> String {
 /// Describes one transaction in a deadlock: the resource on which it blocks another transaction,
 /// and the resource that it waits for.
 fn describe_cycle_member(holder: &Holder) -> String {
-    let Holder {
-        node,
-        label,
-        at,
-        waits_for,
-        ..
-    } = holder;
-
-    let (node, label) = (describe_node(node), describe_request("", label));
+    let Holder { at, waits_for, .. } = holder;
+    let node = describe_node(&holder.node);
+    let label = describe_request("", &holder.label);
     let verb = match holder.kind {
         BlockerKind::Older => "is queued first for",
         BlockerKind::Holder | BlockerKind::Rule | BlockerKind::Silent => "holds",

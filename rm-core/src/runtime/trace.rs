@@ -145,13 +145,8 @@ impl DeferredEvent {
                 );
             }
             Self::Recall { to, steps, waiter } => {
-                let waiter = RequesterFields::of(waiter.as_deref());
-                tracing::debug!(
-                    target: TARGET, kind, resource = %key, direction = "sent",
-                    peer = host.peer_name(to), steps,
-                    waiter.node = waiter.node, waiter.label = waiter.label,
-                    waiter.mode = waiter.mode, waiter.trace = waiter.trace, "recall"
-                );
+                let peer = host.peer_name(to);
+                on_recall(kind, key, "sent", &peer, steps, waiter.as_deref());
             }
         }
     }
@@ -188,11 +183,12 @@ pub(super) fn on_deadlock(kind: &'static str, victim: &Link, cycle: &Cycle) {
     );
 }
 
-/// Emits the event for a received recall. `steps` is the number of waiting requests that the recall
-/// serves, and `waiter` is the oldest of them.
+/// Emits the event for a recall that was sent or received. `steps` is the number of waiting requests
+/// that the recall serves, and `waiter` is the oldest of them.
 pub(super) fn on_recall(
     kind: &'static str,
     key: &ResourceKey,
+    direction: &str,
     peer: &str,
     steps: usize,
     waiter: Option<&Note>,
@@ -200,7 +196,7 @@ pub(super) fn on_recall(
     let waiter = RequesterFields::of(waiter);
     shielded(|| {
         tracing::debug!(
-            target: TARGET, kind, resource = %key, direction = "received", peer, steps,
+            target: TARGET, kind, resource = %key, direction, peer, steps,
             waiter.node = waiter.node, waiter.label = waiter.label,
             waiter.mode = waiter.mode, waiter.trace = waiter.trace, "recall"
         );

@@ -237,39 +237,24 @@ impl DomainContext {
     /// claims are refused. Granted credit is sent back, because no ledger here would record it.
     /// Returns `true` if a reply was sent.
     pub(super) fn turn_away(&self, from: PeerId, item: Item, blockers: Blockers) -> bool {
-        let Some(answer) = refusal_of(item, blockers) else {
-            return false;
-        };
-
-        self.queue(from, answer);
-        self.host.flush(from);
-        true
+        self.answer(from, refusal_of(item, Refusal::Refused, blockers))
     }
 
     /// Rejects a debtor's request or claim because the access rules forbid it.
     pub(super) fn forbid(&self, from: PeerId, item: Item, why: &Forbidden) {
-        let message = match item.message {
-            Message::Want(want) => Message::Deny {
-                order: want.order,
-                version: want.version,
-                why: Refusal::NotAllowed,
-                blockers: smallvec![why.blocker()],
-            },
-            Message::Claim(claim) => Message::Unclaimed {
-                epoch: claim.epoch,
-                old: claim.loan,
-                why: Unclaimed::Refused,
-            },
-            _ => return,
+        let blockers = smallvec![why.blocker()];
+        self.answer(from, refusal_of(item, Refusal::NotAllowed, blockers));
+    }
+
+    /// Sends `answer` immediately. Returns `false` if there is none.
+    fn answer(&self, to: PeerId, answer: Option<Item>) -> bool {
+        let Some(answer) = answer else {
+            return false;
         };
 
-        let answer = Item {
-            message,
-            capital: None,
-            ..item
-        };
-        self.queue(from, answer);
-        self.host.flush(from);
+        self.queue(to, answer);
+        self.host.flush(to);
+        true
     }
 
     /// Returns an approximate current time. If an observer is measuring durations, returns the
@@ -375,12 +360,12 @@ impl DomainContext {
 }
 
 /// Returns the answer that refuses a request or a claim, or sends granted credit back.
-pub(super) fn refusal_of(item: Item, blockers: Blockers) -> Option<Item> {
+pub(super) fn refusal_of(item: Item, why: Refusal, blockers: Blockers) -> Option<Item> {
     let message = match item.message {
         Message::Want(want) => Message::Deny {
             order: want.order,
             version: want.version,
-            why: Refusal::Refused,
+            why,
             blockers,
         },
         Message::Claim(claim) => Message::Unclaimed {

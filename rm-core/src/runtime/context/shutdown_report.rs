@@ -92,9 +92,8 @@ impl fmt::Display for ShutdownBlocker {
         write!(f, "{} {}: {}", self.type_name, self.key, self.what)?;
 
         let preposition = match self.what {
-            ShutdownBlockerKind::Held => "by",
+            ShutdownBlockerKind::Held | ShutdownBlockerKind::Returning => "by",
             ShutdownBlockerKind::Lent => "to",
-            ShutdownBlockerKind::Returning => "by",
         };
         if !self.node.is_empty() {
             write!(f, " {preposition} {}", escape_text(&self.node))?;

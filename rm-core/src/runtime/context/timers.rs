@@ -90,11 +90,8 @@ impl Timers {
 
     /// Returns the earliest deadline.
     pub(crate) fn next(&self) -> Option<Time> {
-        self.entries
-            .lock()
-            .by_time
-            .first_key_value()
-            .map(|(key, _)| key.at)
+        let entries = self.entries.lock();
+        entries.by_time.keys().next().map(|key| key.at)
     }
 
     /// Notifies every resource whose deadline has been reached.
@@ -113,11 +110,5 @@ impl Timers {
                 due.on_due(now);
             }
         }
-    }
-}
-
-impl core::fmt::Debug for Timers {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Timers").finish_non_exhaustive()
     }
 }

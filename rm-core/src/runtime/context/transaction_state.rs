@@ -7,7 +7,6 @@
 //!
 //! **Locking.** A transaction's mutex is held briefly and comes last in the lock order.
 
-use core::fmt;
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -243,15 +242,6 @@ impl Drop for TransactionRef {
         activity.members -= 1;
         activity.holds -= usize::from(self.holds);
         activity.releases += u64::from(self.holds);
-    }
-}
-
-impl fmt::Debug for TransactionRef {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TransactionRef")
-            .field("born", &self.transaction.born)
-            .field("holds", &self.holds)
-            .finish_non_exhaustive()
     }
 }
 

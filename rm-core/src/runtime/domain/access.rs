@@ -10,7 +10,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::batches::{BatchJob, BatchProgress};
+use super::batches::BatchProgress;
 use super::{Domain, Driver};
 use crate::access::{Access, Allowance, Forbidden};
 use crate::credit::Classes;
@@ -147,9 +147,6 @@ impl<T: ResourceType> Table<T> {
     }
 }
 
-/// The job that applies new access rules to all resources.
-struct Enforcing(Mutex<NotEnforced>);
-
 /// The shards and resources to which the new access rules have not yet been applied.
 #[derive(Default)]
 struct NotEnforced {
@@ -194,21 +191,6 @@ impl NotEnforced {
     }
 }
 
-impl BatchJob for Enforcing {
-    fn next_batch(&self, domain: &Domain) -> BatchProgress {
-        // Take the work out of the mutex, so that no resource is locked under it.
-        let mut remaining = core::mem::take(&mut *self.0.lock());
-        remaining.retry_postponed(domain);
-        remaining.enforce_shards(domain);
-
-        if remaining.shards.is_empty() && remaining.postponed.is_empty() {
-            return BatchProgress::Done;
-        }
-        *self.0.lock() = remaining;
-        BatchProgress::More
-    }
-}
-
 impl Driver<'_> {
     /// Applies changed access rules ([`Host::allowance`](crate::runtime::Host::allowance)) to every
     /// resource, in batches.
@@ -219,11 +201,23 @@ impl Driver<'_> {
     /// A debtor that does not respond keeps its loan. Call [`beyond_rules`](Self::beyond_rules)
     /// later to find such debtors.
     pub fn enforce(self) {
-        let remaining = NotEnforced {
+        let remaining = Mutex::new(NotEnforced {
             shards: self.shards(),
             postponed: VecDeque::new(),
-        };
-        self.run_job(Arc::new(Enforcing(Mutex::new(remaining))));
+        });
+
+        self.run_job(Box::new(move |domain| {
+            // Take the work out of the mutex, so that no resource is locked under it.
+            let mut work = core::mem::take(&mut *remaining.lock());
+            work.retry_postponed(domain);
+            work.enforce_shards(domain);
+
+            if work.shards.is_empty() && work.postponed.is_empty() {
+                return BatchProgress::Done;
+            }
+            *remaining.lock() = work;
+            BatchProgress::More
+        }));
     }
 
     /// Returns the debtors that have more credit than the rules allow, because they have not

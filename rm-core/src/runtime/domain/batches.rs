@@ -22,10 +22,8 @@ use crate::time::Time;
 /// The delay between two batches.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// A job that runs in batches. Only one thread runs a given job at a time.
-pub(super) trait BatchJob: Send + Sync {
-    fn next_batch(&self, domain: &Domain) -> BatchProgress;
-}
+/// A function that runs the next batch of a job. Only one thread runs a given job at a time.
+type BatchJob = dyn Fn(&Domain) -> BatchProgress + Send + Sync;
 
 /// The progress of a batch job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,57 +33,44 @@ pub(super) enum BatchProgress {
     More,
 }
 
-/// A job that processes one shard at a time. `visit` returns the number of resources affected.
-pub(super) struct ByShard<F> {
-    visit: F,
-    /// The shards that have not been visited yet.
-    remaining: Mutex<Vec<(TypeId, usize)>>,
-}
-
-impl<F: Fn(&dyn AnyTable, usize) -> usize + Send + Sync> ByShard<F> {
-    pub(in crate::runtime) fn new(domain: &Domain, visit: F) -> Self {
-        let remaining = Mutex::new(Driver::of(domain).shards());
-        Self { visit, remaining }
-    }
-}
-
-impl<F: Fn(&dyn AnyTable, usize) -> usize + Send + Sync> BatchJob for ByShard<F> {
-    fn next_batch(&self, domain: &Domain) -> BatchProgress {
-        let mut affected = 0;
-        while affected < domain.context().batch {
-            let Some((type_id, shard)) = self.remaining.lock().pop() else {
-                return BatchProgress::Done;
-            };
-
-            let table = domain.table(type_id);
-            affected += table.map_or(0, |table| (self.visit)(table, shard));
-        }
-        BatchProgress::More
-    }
-}
-
 /// A job that is waiting for the timer to start its next batch.
 struct Scheduled {
-    job: Arc<dyn BatchJob>,
+    job: Box<BatchJob>,
     domain: WeakDomain,
     own: Weak<Self>,
 }
 
 impl Domain {
     /// Runs the first batch of a job immediately and schedules the rest on the timer.
-    pub(super) fn run_job(&self, job: Arc<dyn BatchJob>) {
-        if job.next_batch(self) == BatchProgress::More {
+    pub(super) fn run_job(&self, job: Box<BatchJob>) {
+        if job(self) == BatchProgress::More {
             self.schedule(job, PAUSE);
         }
     }
 
-    /// Schedules all batches of a job on the timer. Use this when the caller holds a contended
-    /// lock.
-    pub(super) fn run_job_soon(&self, job: Arc<dyn BatchJob>) {
-        self.schedule(job, Duration::ZERO);
+    /// Schedules a job that calls `visit` for each shard. `visit` returns the number of resources
+    /// affected. Even the first batch runs on the timer, so the caller may hold a contended lock.
+    pub(super) fn run_by_shard(
+        &self,
+        visit: impl Fn(&dyn AnyTable, usize) -> usize + Send + Sync + 'static,
+    ) {
+        let remaining = Mutex::new(Driver::of(self).shards());
+        let job = move |domain: &Self| {
+            let mut affected = 0;
+            while affected < domain.context().batch {
+                let Some((type_id, shard)) = remaining.lock().pop() else {
+                    return BatchProgress::Done;
+                };
+
+                let table = domain.table(type_id);
+                affected += table.map_or(0, |table| visit(table, shard));
+            }
+            BatchProgress::More
+        };
+        self.schedule(Box::new(job), Duration::ZERO);
     }
 
-    fn schedule(&self, job: Arc<dyn BatchJob>, pause: Duration) {
+    fn schedule(&self, job: Box<BatchJob>, pause: Duration) {
         let scheduled = Arc::new_cyclic(|own| Scheduled {
             job,
             domain: self.downgrade(),
@@ -130,11 +115,9 @@ impl Due for Scheduled {
         };
 
         let context = domain.context();
-        match self.job.next_batch(&domain) {
+        match (self.job)(&domain) {
             BatchProgress::More => self.arm(PAUSE, context),
-            BatchProgress::Done => {
-                domain.jobs().remove(&raw const *self);
-            }
+            BatchProgress::Done => domain.jobs().remove(&raw const *self),
         }
     }
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::Driver;
-use super::batches::ByShard;
+
 use crate::credit::{Credit, Opaque};
 use crate::handover::history::{History, MissingLedger, RootStatus};
 use crate::handover::report::{LEDGER_LOANS_MAX, PART_BYTES};
@@ -114,8 +114,7 @@ impl<'a> Driver<'a> {
         // Clear the flag only if lending can resume. Otherwise a later call would skip the job.
         let has_waited = || self.context().has_suspended.swap(false, Ordering::AcqRel);
         if now < until && has_waited() {
-            let resume = |table: &dyn AnyTable, shard| table.resume(shard);
-            self.run_job_soon(Arc::new(ByShard::new(self.0, resume)));
+            self.run_by_shard(|table, shard| table.resume(shard));
         }
     }
 
@@ -132,18 +131,15 @@ impl<'a> Driver<'a> {
             return;
         }
 
-        let take_back = move |table: &dyn AnyTable, shard| {
+        self.run_by_shard(move |table, shard| {
             let counts = peers.iter().map(|&peer| table.on_debtor_down(shard, peer));
             counts.sum()
-        };
-        self.run_job_soon(Arc::new(ByShard::new(self.0, take_back)));
+        });
     }
 
     /// Schedules a batch job that reclaims the loans of `pseudo_debtor` that are outside `kept`.
     pub fn reclaim_outside(self, pseudo_debtor: PeerId, kept: NameSummary) {
-        let reclaim =
-            move |table: &dyn AnyTable, shard| table.reclaim_outside(shard, pseudo_debtor, &kept);
-        self.run_job_soon(Arc::new(ByShard::new(self.0, reclaim)));
+        self.run_by_shard(move |table, shard| table.reclaim_outside(shard, pseudo_debtor, &kept));
     }
 
     /// Removes all resources that now belong to another root and passes their ledgers to `store`.

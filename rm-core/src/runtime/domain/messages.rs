@@ -66,30 +66,24 @@ impl Driver<'_> {
     /// Passes a message to the table for its type, unless the sender disagrees about that type.
     #[inline]
     fn dispatch(self, now: Option<Time>, from: PeerId, item: Item) -> Result<(), PeerMisbehaved> {
-        match self.types().tables.get(&item.type_id) {
-            Some(table) if self.has_capital_mismatch(from, &item, &**table) => {
-                let why =
-                    mismatch::other_capital(&table.describe_capital(&item.key), &table.modes());
-                self.context().turn_away(from, item, why);
-                Ok(())
+        let context = self.context();
+        let Some(table) = self.tables().get(&item.type_id) else {
+            if !context.turn_away(from, item, mismatch::unknown_type(&context.name)) {
+                // Relaxed: the counter is only for diagnostics.
+                context.unknown.fetch_add(1, Ordering::Relaxed);
             }
-            Some(table) => match self.level_mismatch(&item) {
-                Some(why) => {
-                    self.context().turn_away(from, item, why);
-                    Ok(())
-                }
-                None => table.deliver(now, from, item),
-            },
-            None => {
-                let why = mismatch::unknown_type(&self.context().name);
-                let is_answered = self.context().turn_away(from, item, why);
-                if !is_answered {
-                    // Relaxed: the counter is only for diagnostics.
-                    self.context().unknown.fetch_add(1, Ordering::Relaxed);
-                }
-                Ok(())
-            }
-        }
+            return Ok(());
+        };
+
+        let why = if self.has_capital_mismatch(from, &item, &**table) {
+            mismatch::other_capital(&table.describe_capital(&item.key), &table.modes())
+        } else if let Some(why) = self.level_mismatch(&item) {
+            why
+        } else {
+            return table.deliver(now, from, item);
+        };
+        context.turn_away(from, item, why);
+        Ok(())
     }
 
     /// Returns the reason to deny `item` if it is a want that its custom type cannot decode. The

@@ -27,7 +27,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use super::batches::{BatchJob, BatchProgress};
+use super::batches::BatchProgress;
 use super::{Domain, Driver};
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::item::OrphanRenewal;
@@ -58,10 +58,8 @@ impl ConnectAll {
     fn renew_if_due(&self, domain: &Domain) {
         let now = Driver::of(domain).host().now();
         let waited = now.since(*self.asked_at.lock());
-        if self
-            .remaining(domain, now)
-            .is_some_and(|remaining| waited >= remaining / RENEWAL_DIVISOR)
-        {
+        let remaining = self.remaining(domain, now);
+        if remaining.is_some_and(|remaining| waited >= remaining / RENEWAL_DIVISOR) {
             self.renew(domain, now);
         }
     }
@@ -84,13 +82,9 @@ impl ConnectAll {
         };
 
         *self.asked_at.lock() = now;
-        Driver::of(domain)
-            .host()
-            .renew_orphans(self.link.peer, request);
+        domain.context().host.renew_orphans(self.link.peer, request);
     }
-}
 
-impl BatchJob for ConnectAll {
     fn next_batch(&self, domain: &Domain) -> BatchProgress {
         let link = &self.link;
         let host = &domain.context().host;
@@ -162,7 +156,7 @@ impl Domain {
             if link.connects.queued() >= BACKLOG_MIN && job.remaining(self, now).is_some() {
                 job.renew(self, now);
             }
-            self.run_job(Arc::new(job));
+            self.run_job(Box::new(move |domain| job.next_batch(domain)));
         }
     }
 }

@@ -25,7 +25,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use super::{Domain, Driver, WeakDomain};
-use crate::id::{Class, Order, ResourceKey, TypeId};
+use crate::id::{Class, Order, TypeId};
 use crate::owner::ShutdownStage;
 use crate::resource::ResourceType;
 use crate::runtime::context::DomainContext;
@@ -76,8 +76,8 @@ impl Future for GracefulShutdown {
 
         // The timer does this too, but a model has no timer.
         if self.drain.state.lock().have_holders_finished() {
-            self.drain
-                .run_batch(Driver::of(&self.domain).now(), &self.domain, &self.drain);
+            let now = Driver::of(&self.domain).now();
+            self.drain.run_batch(now, &self.domain);
         }
 
         let mut state = self.drain.state.lock();
@@ -223,7 +223,7 @@ impl DrainProgress {
     }
 
     /// Notifies the resources in the next batch of shards.
-    fn run_batch(&self, now: Time, domain: &Domain, drain: &Arc<Self>) {
+    fn run_batch(self: &Arc<Self>, now: Time, domain: &Domain) {
         if core::mem::replace(&mut self.state.lock().is_in_batch, true) {
             return;
         }
@@ -233,7 +233,7 @@ impl DrainProgress {
         let mut affected = 0;
         while affected < BATCH_RESOURCES {
             if self.state.lock().start_if_due(now >= self.deadline) {
-                domain.close_scope(&Scope::Everything, drain);
+                domain.close_scope(&Scope::Everything, self);
             }
 
             let Some((type_id, shard)) = self.state.lock().shards.pop_front() else {
@@ -241,7 +241,7 @@ impl DrainProgress {
             };
             if let Some(table) = domain.table(type_id) {
                 let stage = self.state.lock().stage;
-                let listener = Arc::clone(drain) as Arc<dyn Draining>;
+                let listener = Arc::clone(self) as Arc<dyn Draining>;
                 affected += table.shut_down_gracefully(shard, self.order, stage, &listener);
             }
         }
@@ -312,7 +312,7 @@ impl Due for DrainProgress {
     fn on_due(&self, due: Time) {
         self.state.lock().armed = None;
         if let (Some(domain), Some(drain)) = (self.domain.upgrade(), self.own.upgrade()) {
-            self.run_batch(domain.context().host.now().max(due), &domain, &drain);
+            drain.run_batch(domain.context().host.now().max(due), &domain);
         }
     }
 }
@@ -392,31 +392,27 @@ impl Domain {
             state: Mutex::new(DrainState::new(stage)),
         });
 
+        let shutdown = GracefulShutdown {
+            domain: self.clone(),
+            scope,
+            drain: Arc::clone(&drain),
+        };
         if self.is_inherited() {
-            return GracefulShutdown {
-                domain: self.clone(),
-                scope,
-                drain,
-            };
+            return shutdown;
         }
 
         self.drains().add(Arc::clone(&drain) as Arc<dyn Draining>);
         if stage == ShutdownStage::Announced {
             context.announced_drains.add(drain.own.clone());
         }
-        self.close_scope(&scope, &drain);
-        drain.run_batch(now, self, &drain);
+        self.close_scope(&shutdown.scope, &drain);
+        drain.run_batch(now, self);
 
         // `Domain::shut_down` stops only the graceful shutdowns that were registered before it ran.
         if context.is_shut() {
             drain.end(DrainEnd::Stopped);
         }
-
-        GracefulShutdown {
-            domain: self.clone(),
-            scope,
-            drain,
-        }
+        shutdown
     }
 
     /// Starts to shut down `scope`. A single resource is notified immediately, whereas the
@@ -455,20 +451,14 @@ impl Domain {
     }
 
     fn list_shutdown_blockers(&self, scope: &Scope, report: &mut ShutdownReport) {
-        match scope {
+        let (type_id, key) = match scope {
             Scope::Everything => {
-                for type_id in self.type_ids() {
-                    self.list_type(type_id, None, report);
-                }
+                return self.each(|table| table.list_shutdown_blockers(None, report));
             }
-            Scope::Type(type_id) => self.list_type(*type_id, None, report),
-            Scope::Resource(type_id, key) => self.list_type(*type_id, Some(key), report),
-        }
-    }
-
-    /// Adds the blockers of one type to `report`, or only those of the resource `key`.
-    fn list_type(&self, type_id: TypeId, key: Option<&ResourceKey>, report: &mut ShutdownReport) {
-        if let Some(table) = self.table(type_id) {
+            Scope::Type(type_id) => (type_id, None),
+            Scope::Resource(type_id, key) => (type_id, Some(key)),
+        };
+        if let Some(table) = self.table(*type_id) {
             table.list_shutdown_blockers(key, report);
         }
     }

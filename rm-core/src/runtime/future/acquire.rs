@@ -275,10 +275,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
                         true => resource.context().host.now().since(waiting.since),
                         false => Duration::ZERO,
                     },
-                    outcome: outcome.map(|fence| GrantedHold {
-                        hold_key: HoldKey::Slot(waiting.token),
-                        fence,
-                    }),
+                    outcome: outcome.map(|fence| (HoldKey::Slot(waiting.token), fence)),
                     released_by,
                     // Clearing `waiting` also keeps `drop` from abandoning the decided request.
                     telemetry: self.waiting.take().and_then(|waiting| waiting.telemetry),
@@ -299,10 +296,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
 
     /// Returns `true` if the request's lock transaction was inherited through `fork`.
     fn is_in_inherited_transaction(&self) -> bool {
-        let transaction = self
-            .extras
-            .as_ref()
-            .and_then(|extras| extras.transaction.as_ref());
+        let extras = self.extras.as_deref();
+        let transaction = extras.and_then(|extras| extras.transaction.as_ref());
         transaction.is_some_and(LockTransaction::is_inherited)
     }
 
@@ -332,9 +327,9 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
                 if let Some(telemetry) = telemetry.take() {
                     telemetry.on_cached(fence);
                 }
-                Ok(GrantedHold { hold_key, fence })
+                Ok((hold_key, fence))
             }
-            Started::Granted(hold_key, fence) => Ok(GrantedHold { hold_key, fence }),
+            Started::Granted(hold_key, fence) => Ok((hold_key, fence)),
             Started::Denied(why) => Err(why),
             Started::Waiting(token, ahead, since) => {
                 if let Some(telemetry) = &telemetry {
@@ -368,7 +363,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         } = resolution;
 
         match outcome {
-            Ok(GrantedHold { hold_key, fence }) => {
+            Ok((hold_key, fence)) => {
                 let held = self.hold(hold_key, fence);
                 if let Some(telemetry) = telemetry {
                     telemetry.on_granted(&held.resource, waited, fence, released_by.as_deref());
@@ -419,17 +414,12 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
 
 /// The outcome of a request, with the details to report for tracing and metrics.
 struct Resolution {
-    outcome: Result<GrantedHold, Denied>,
+    /// The key and the fencing token of the hold, which has no [`Held`] yet.
+    outcome: Result<(HoldKey, u64), Denied>,
     waited: Duration,
     /// The last holder that released the credit, if that holder belongs to a distributed trace.
     released_by: Option<Arc<Note>>,
     telemetry: Option<RequestTelemetry>,
-}
-
-/// The key and the fencing token of a hold that has no [`Held`] yet.
-struct GrantedHold {
-    hold_key: HoldKey,
-    fence: u64,
 }
 
 impl<T: ResourceType, R: ResourceRef<T>> Drop for Acquire<T, R> {

@@ -292,11 +292,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
 
 impl<T: ResourceType, R: ResourceRef<T>> crate::runtime::request::fenced::Fenced for Held<T, R> {
     fn fencing(&self) -> (crate::id::TypeId, &crate::id::ResourceKey, u64) {
-        (
-            self.resource().kind_id(),
-            self.resource().key(),
-            self.fence(),
-        )
+        (self.resource.kind_id(), self.resource.key(), self.fence)
     }
 }
 

@@ -70,10 +70,8 @@ impl RequestTelemetry {
                 trace = span.in_scope(|| source.current());
             }
             if let Some(trace) = trace {
-                span.record(
-                    "trace_id",
-                    display(format_args!("{:032x}", trace.trace_id())),
-                );
+                let trace_id = trace.trace_id();
+                span.record("trace_id", display(format_args!("{trace_id:032x}")));
             }
         });
 

@@ -41,7 +41,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     ///
     /// Dropping the future does not lose a notification.
     pub const fn wanted(&self) -> Wanted<'_, T, R> {
-        Wanted::new(self)
+        Wanted(HoldWatch::new(self))
     }
 
     /// Returns the part of this hold that other requests are waiting for, which may be empty.
@@ -60,7 +60,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     ///
     /// Dropping the future has no effect, and you can call this method again.
     pub const fn lost(&self) -> Lost<'_, T, R> {
-        Lost::new(self)
+        Lost(HoldWatch::new(self))
     }
 
     /// Returns a future that completes when the hold is lost or released. Unlike
@@ -70,24 +70,20 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     }
 }
 
-/// The future returned by [`Held::wanted`].
-#[must_use = "futures do nothing unless polled"]
-pub struct Wanted<'a, T: ResourceType, R: Deref<Target = Resource<T>>> {
+/// A future's interest in the notifications of one hold.
+struct HoldWatch<'a, T: ResourceType, R: Deref<Target = Resource<T>>> {
     held: &'a Held<T, R>,
-    /// The registration of this future's waker, which is removed when the future is dropped.
+    /// The registration of the future's waker, which is removed when the future is dropped.
     watch: Option<WatcherId>,
 }
 
-impl<'a, T: ResourceType, R: ResourceRef<T>> Wanted<'a, T, R> {
-    pub(in crate::runtime) const fn new(held: &'a Held<T, R>) -> Self {
+impl<'a, T: ResourceType, R: ResourceRef<T>> HoldWatch<'a, T, R> {
+    const fn new(held: &'a Held<T, R>) -> Self {
         Self { held, watch: None }
     }
 }
 
-// No field is structurally pinned.
-impl<T: ResourceType, R: ResourceRef<T>> Unpin for Wanted<'_, T, R> {}
-
-impl<T: ResourceType, R: ResourceRef<T>> Drop for Wanted<'_, T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> Drop for HoldWatch<'_, T, R> {
     fn drop(&mut self) {
         if let Some(watch) = self.watch {
             self.held.resource().unwatch(self.held.hold_key, watch);
@@ -95,11 +91,15 @@ impl<T: ResourceType, R: ResourceRef<T>> Drop for Wanted<'_, T, R> {
     }
 }
 
+/// The future returned by [`Held::wanted`].
+#[must_use = "futures do nothing unless polled"]
+pub struct Wanted<'a, T: ResourceType, R: Deref<Target = Resource<T>>>(HoldWatch<'a, T, R>);
+
 impl<T: ResourceType, R: ResourceRef<T>> Future for Wanted<'_, T, R> {
     type Output = Result<Waiter, LostReason>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { held, watch } = &mut *self;
+        let HoldWatch { held, watch } = &mut self.0;
         held.resource()
             .poll_wanted(held.hold_key, &held.last_notified, watch, cx.waker())
     }
@@ -107,47 +107,26 @@ impl<T: ResourceType, R: ResourceRef<T>> Future for Wanted<'_, T, R> {
 
 impl<T: ResourceType, R: ResourceRef<T>> fmt::Debug for Wanted<'_, T, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Wanted").field(self.held).finish()
+        f.debug_tuple("Wanted").field(self.0.held).finish()
     }
 }
 
 /// The future returned by [`Held::lost`].
 #[must_use = "futures do nothing unless polled"]
-pub struct Lost<'a, T: ResourceType, R: Deref<Target = Resource<T>>> {
-    held: &'a Held<T, R>,
-    /// The registration of this future's waker, which is removed when the future is dropped.
-    watch: Option<WatcherId>,
-}
-
-impl<'a, T: ResourceType, R: ResourceRef<T>> Lost<'a, T, R> {
-    pub(in crate::runtime) const fn new(held: &'a Held<T, R>) -> Self {
-        Self { held, watch: None }
-    }
-}
-
-// No field is structurally pinned.
-impl<T: ResourceType, R: ResourceRef<T>> Unpin for Lost<'_, T, R> {}
-
-impl<T: ResourceType, R: ResourceRef<T>> Drop for Lost<'_, T, R> {
-    fn drop(&mut self) {
-        if let Some(watch) = self.watch {
-            self.held.resource().unwatch(self.held.hold_key, watch);
-        }
-    }
-}
+pub struct Lost<'a, T: ResourceType, R: Deref<Target = Resource<T>>>(HoldWatch<'a, T, R>);
 
 impl<T: ResourceType, R: ResourceRef<T>> Future for Lost<'_, T, R> {
     type Output = LostReason;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<LostReason> {
-        let Self { held, watch } = &mut *self;
+        let HoldWatch { held, watch } = &mut self.0;
         held.resource().poll_lost(held.hold_key, watch, cx.waker())
     }
 }
 
 impl<T: ResourceType, R: ResourceRef<T>> fmt::Debug for Lost<'_, T, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Lost").field(self.held).finish()
+        f.debug_tuple("Lost").field(self.0.held).finish()
     }
 }
 
@@ -161,7 +140,11 @@ impl<T: ResourceType> Resource<T> {
     /// their [`Held::fence`](Held::fence) values. If the tokens are equal, there was no exclusive
     /// hold in between.
     pub fn leaving(&self) -> Leaving<'_, T> {
-        Leaving::new(self, self.departures())
+        Leaving {
+            resource: self,
+            departures_seen: self.departures(),
+            watch: None,
+        }
     }
 }
 
@@ -176,19 +159,6 @@ pub struct Leaving<'a, T: ResourceType> {
     watch: Option<WatcherId>,
 }
 
-impl<'a, T: ResourceType> Leaving<'a, T> {
-    pub(in crate::runtime) const fn new(resource: &'a Resource<T>, departures_seen: u64) -> Self {
-        Self {
-            resource,
-            departures_seen,
-            watch: None,
-        }
-    }
-}
-
-// No field is structurally pinned.
-impl<T: ResourceType> Unpin for Leaving<'_, T> {}
-
 impl<T: ResourceType> Drop for Leaving<'_, T> {
     fn drop(&mut self) {
         if let Some(watch) = self.watch {
@@ -201,11 +171,7 @@ impl<T: ResourceType> Future for Leaving<'_, T> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let Self {
-            resource,
-            departures_seen,
-            watch,
-        } = &mut *self;
-        resource.poll_leaving(*departures_seen, watch, cx.waker())
+        let (resource, seen) = (self.resource, self.departures_seen);
+        resource.poll_leaving(seen, &mut self.watch, cx.waker())
     }
 }

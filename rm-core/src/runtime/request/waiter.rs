@@ -31,10 +31,8 @@ impl fmt::Display for Waiter {
             return f.write_str("this node is shutting down");
         }
 
-        let (node, request) = (
-            describe_node(&self.node),
-            describe_request(&self.mode, &self.label),
-        );
+        let node = describe_node(&self.node);
+        let request = describe_request(&self.mode, &self.label);
         write!(f, "{node} has waited for {:.1?}{request}", self.waited)
     }
 }

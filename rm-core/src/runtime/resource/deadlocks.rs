@@ -76,30 +76,23 @@ impl<T: ResourceType> AnyWaits for Resource<T> {
             return Older::Gone;
         };
 
-        let inner = self.lock();
-        let found = match inner.owner.requester_of(request) {
+        self.locked(|inner| match inner.owner.requester_of(request) {
             Some(Err(peer)) => Older::Below(peer),
             Some(Ok(_)) => {
                 let orders = request..probe.at().request;
                 let tokens = inner.owner.older_conflicts(orders, &level);
                 let waits = tokens.into_iter().filter_map(|token| {
                     let transaction = inner.slots.transaction(token).cloned();
-                    Some((transaction, self.wait_of(&inner, token)?))
+                    Some((transaction, self.wait_of(inner, token)?))
                 });
                 Older::Here(waits.collect())
             }
             None => Older::Gone,
-        };
-
-        self.unlock(inner);
-        found
+        })
     }
 
     fn wait(&self, token: Token) -> Option<Wait> {
-        let inner = self.lock();
-        let wait = self.wait_of(&inner, token);
-        self.unlock(inner);
-        wait
+        self.locked(|inner| self.wait_of(inner, token))
     }
 
     fn deny_in_cycle(&self, request: Order, cycle: &Arc<Cycle>) -> bool {

@@ -139,9 +139,7 @@ impl<T: ResourceType> Resource<T> {
             }
             HoldKey::Slot(_) if self.is_inherited() => hold_key,
             HoldKey::Slot(token) => {
-                let mut inner = self.lock();
-                inner.slots.share(token);
-                self.unlock(inner);
+                self.locked(|inner| inner.slots.share(token));
                 hold_key
             }
         }
@@ -200,6 +198,16 @@ impl<T: ResourceType> Resource<T> {
             inner.reopen(self, None);
         }
         drop(inner);
+    }
+
+    /// Runs `f` between [`lock`](Self::lock) and [`unlock`](Self::unlock). The owner makes no
+    /// decision, so `f` must not produce effects.
+    #[inline]
+    pub(super) fn locked<R>(&self, f: impl FnOnce(&mut ResourceState<T>) -> R) -> R {
+        let mut inner = self.lock();
+        let result = f(&mut inner);
+        self.unlock(inner);
+        result
     }
 }
 

@@ -4,7 +4,7 @@ use core::sync::atomic::{AtomicU32, Ordering};
 use core::task::{Poll, Waker};
 use std::sync::Arc;
 
-use super::{ClockPrecision, HoldKey, Resource};
+use super::{HoldKey, Resource};
 use crate::credit::Credit as _;
 use crate::error::LostReason;
 use crate::owner::Hold;
@@ -132,26 +132,15 @@ impl<T: ResourceType> Resource<T> {
         watch: &mut Option<WatcherId>,
         waker: &Waker,
     ) -> Arc<[Conflict]> {
-        if self.is_inherited() {
-            return Arc::default();
-        }
-
-        let mut transition = self.enter(ClockPrecision::Recent);
-        let inner = &mut *transition.inner;
-        let current = inner.owner.known_waiters();
-        let waiters = inner.slots.watch_queue(watch, waker, current);
-        self.leave(transition);
-        waiters
+        let waiters = self.try_input(|inner| {
+            let current = inner.owner.known_waiters();
+            inner.slots.watch_queue(watch, waker, current)
+        });
+        waiters.unwrap_or_default()
     }
 
     pub(in crate::runtime) fn unwatch_queue(&self, watch: WatcherId) {
-        if self.is_inherited() {
-            return;
-        }
-
-        let mut transition = self.enter(ClockPrecision::Recent);
-        transition.inner.slots.unwatch_queue(watch);
-        self.leave(transition);
+        self.try_input(|inner| inner.slots.unwatch_queue(watch));
     }
 
     /// Returns the number of times that credit has left this node.
@@ -171,31 +160,18 @@ impl<T: ResourceType> Resource<T> {
         watch: &mut Option<WatcherId>,
         waker: &Waker,
     ) -> Poll<()> {
-        if self.is_inherited() {
-            return Poll::Ready(());
-        }
+        let poll = self.try_input(|inner| {
+            if inner.slots.departures() != seen {
+                return Poll::Ready(());
+            }
 
-        let mut transition = self.enter(ClockPrecision::Recent);
-        let slots = &mut transition.inner.slots;
-
-        let poll = if slots.departures() == seen {
-            *watch = Some(slots.watch_leaving(*watch, waker));
+            *watch = Some(inner.slots.watch_leaving(*watch, waker));
             Poll::Pending
-        } else {
-            Poll::Ready(())
-        };
-
-        self.leave(transition);
-        poll
+        });
+        poll.unwrap_or(Poll::Ready(()))
     }
 
     pub(in crate::runtime) fn unwatch_leaving(&self, watch: WatcherId) {
-        if self.is_inherited() {
-            return;
-        }
-
-        let mut transition = self.enter(ClockPrecision::Recent);
-        transition.inner.slots.unwatch_leaving(watch);
-        self.leave(transition);
+        self.try_input(|inner| inner.slots.unwatch_leaving(watch));
     }
 }

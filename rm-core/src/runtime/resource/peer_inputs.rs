@@ -128,7 +128,8 @@ impl<T: ResourceType> Resource<T> {
             if trace::may_listen(Level::DEBUG) {
                 let peer = self.context.host.peer_name(from);
                 let waiter = first.note.as_deref();
-                trace::on_recall(self.kind_name(), &self.key, &peer, steps.len(), waiter);
+                let kind = self.kind_name();
+                trace::on_recall(kind, &self.key, "received", &peer, steps.len(), waiter);
             }
         }
     }

@@ -27,13 +27,10 @@ use crate::time::Time;
 impl<T: ResourceType> Resource<T> {
     /// Connects a new resource to its root, according to the current view and sessions.
     pub(in crate::runtime) fn on_new(&self) {
-        let (link, seen) = {
-            let routes = self.context.routes();
-            (
-                routes.find(self.kind_id(), &self.key).cloned(),
-                routes.epoch(),
-            )
-        };
+        let routes = self.context.routes();
+        let link = routes.find(self.kind_id(), &self.key).cloned();
+        let seen = routes.epoch();
+        drop(routes);
         self.input(|inner, now| {
             inner.seen = seen;
             if let Some(link) = link.filter(|_| !inner.owner.is_root()) {
@@ -50,12 +47,8 @@ impl<T: ResourceType> Resource<T> {
             return;
         }
 
-        let inner = self.lock();
-        let urgency = inner.urgency();
-        let is_disconnected = inner.is_disconnected();
-        self.unlock(inner);
-
-        if is_disconnected {
+        if let Some(urgency) = self.locked(|inner| inner.is_disconnected().then(|| inner.urgency()))
+        {
             link.connects.add(self.own.clone(), urgency);
         }
     }
@@ -154,15 +147,12 @@ impl<T: ResourceType> Connect for Resource<T> {
             return is_held.into();
         }
 
-        let inner = self.lock();
-        let holds = if inner.ends_with(self, |link| link.peer == peer) {
-            inner.holders(&self.fast_path)
-        } else {
-            0
-        };
-
-        self.unlock(inner);
-        holds
+        self.locked(
+            |inner| match inner.ends_with(self, |link| link.peer == peer) {
+                true => inner.holders(&self.fast_path),
+                false => 0,
+            },
+        )
     }
 }
 

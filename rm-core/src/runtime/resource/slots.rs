@@ -25,7 +25,6 @@ use crate::time::Time;
 pub(super) type Wakers = SmallVec<[Waker; 1]>;
 
 /// The state of one caller.
-#[derive(Debug)]
 struct Slot {
     generation: u32,
     state: SlotState,
@@ -40,7 +39,7 @@ struct Slot {
 }
 
 /// The tasks that are watching a hold, and the notifications for them.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct SlotExtras {
     /// The watchers to wake at the next state change.
     watchers: Vec<Watcher>,
@@ -57,6 +56,12 @@ struct SlotExtras {
 struct Watcher {
     id: WatcherId,
     waker: Waker,
+}
+
+/// Removes the watcher `id`, and returns its waker.
+fn remove_watcher(watchers: &mut Vec<Watcher>, id: WatcherId) -> Option<Waker> {
+    let index = watchers.iter().position(|watcher| watcher.id == id)?;
+    Some(watchers.swap_remove(index).waker)
 }
 
 /// A notification that a request is waiting for a hold.
@@ -79,10 +84,8 @@ impl Slot {
 
     /// Takes the signals of a hold that has ended. Waking or dropping the wakers completes them.
     fn signals(&mut self) -> impl Iterator<Item = Waker> {
-        let signals = self
-            .extras
-            .iter_mut()
-            .flat_map(|extras| extras.signals.drain(..));
+        let extras = self.extras.iter_mut();
+        let signals = extras.flat_map(|extras| extras.signals.drain(..));
         signals.map(|signal| {
             if let SlotState::Lost(why) = self.state {
                 signal.set_lost(why);
@@ -158,7 +161,7 @@ pub(super) enum SlotState {
 }
 
 /// All callers of one resource.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Slots {
     slab: Slab<Slot>,
     /// The generation of the next token. It keeps a delayed outcome from reaching a later caller
@@ -428,14 +431,9 @@ impl Slots {
 
     /// Removes a watcher that `watch_leaving` registered.
     pub(crate) fn unwatch_leaving(&mut self, watch: WatcherId) {
-        if let Some(departures) = &mut self.departures
-            && let Some(index) = departures
-                .watchers
-                .iter()
-                .position(|watcher| watcher.id == watch)
-        {
-            let watcher = departures.watchers.swap_remove(index);
-            self.spent.push(watcher.waker);
+        if let Some(departures) = &mut self.departures {
+            self.spent
+                .extend(remove_watcher(&mut departures.watchers, watch));
         }
     }
 
@@ -563,14 +561,9 @@ impl Slots {
 
     /// Removes a watcher that `watch` registered.
     pub(crate) fn unwatch(&mut self, token: Token, watch: Option<WatcherId>) {
-        let slot = self.slot_mut(token);
-        if let Some(extras) = slot.and_then(|slot| slot.extras.as_mut()) {
-            let mut watchers = extras.watchers.iter();
-            if let Some(index) = watchers.position(|watcher| Some(watcher.id) == watch) {
-                let watcher = extras.watchers.swap_remove(index);
-                self.spent.push(watcher.waker);
-            }
-        }
+        let extras = self.slot_mut(token).and_then(|slot| slot.extras.as_mut());
+        let waker = extras.and_then(|extras| remove_watcher(&mut extras.watchers, watch?));
+        self.spent.extend(waker);
     }
 
     /// Sets the caller's waker, which is woken at the next state change.

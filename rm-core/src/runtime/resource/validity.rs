@@ -24,11 +24,7 @@ impl<T: ResourceType> Resource<T> {
             return Some(Duration::ZERO);
         }
 
-        self.input(|inner, now| {
-            let link = inner.link.as_ref();
-            let deadline = link.map(|link| link.lease.deadline().unwrap_or(Time::ZERO));
-            deadline.map(|deadline| deadline.since(now))
-        })
+        self.input(|inner, now| Some(inner.link.as_ref()?.valid_until().since(now)))
     }
 
     /// Returns `true` if the resource has credit, a request or a claim at `creditor`.

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{ClockPrecision, HoldKey, Resource};
+use super::{HoldKey, Resource};
 use crate::error::LostReason;
 use crate::id::Token;
 use crate::owner::Owner;
@@ -76,18 +76,13 @@ impl<T: ResourceType> Resource<T> {
         hold_key: HoldKey,
         f: impl FnOnce(&mut Owner<T>, Token) -> Result<R, E>,
     ) -> Result<R, E> {
-        if self.is_inherited() {
-            return Err(LostReason::Inherited.into());
-        }
-
-        let mut transition = self.enter(ClockPrecision::Recent);
-        let token = transition.inner.token(hold_key);
-        let result = match transition.inner.why_lost(token) {
-            Some(why) => Err(why.into()),
-            None => f(&mut transition.inner.owner, token),
-        };
-
-        self.leave(transition);
-        result
+        let result = self.try_input(|inner| {
+            let token = inner.token(hold_key);
+            match inner.why_lost(token) {
+                Some(why) => Err(why.into()),
+                None => f(&mut inner.owner, token),
+            }
+        });
+        result.unwrap_or_else(|| Err(LostReason::Inherited.into()))
     }
 }

@@ -148,12 +148,6 @@ impl<R> ConnectQueue<R> {
     }
 }
 
-impl<R> core::fmt::Debug for ConnectQueue<R> {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("ConnectQueue").finish_non_exhaustive()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

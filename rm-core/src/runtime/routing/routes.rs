@@ -47,7 +47,6 @@ pub(in crate::runtime) trait Connect: Send + Sync {
 
 /// A session with a creditor, as seen by resources. A loan whose root has changed gets a separate
 /// `CreditorLink` that carries its lease.
-#[derive(Debug)]
 pub(in crate::runtime) struct CreditorLink {
     pub(crate) peer: PeerId,
     /// The cluster member at the other end. Without a view, this is a placeholder.
@@ -63,6 +62,13 @@ pub(in crate::runtime) struct CreditorLink {
     pub(crate) onward: OnwardLending,
 }
 
+impl CreditorLink {
+    /// Returns the deadline of the lease, or [`Time::ZERO`] if the lease has ended.
+    pub(crate) fn valid_until(&self) -> Time {
+        self.lease.deadline().unwrap_or(Time::ZERO)
+    }
+}
+
 /// A lease whose state a relay applies to its resources.
 pub(in crate::runtime) struct LeaseReview {
     pub(crate) link: Arc<CreditorLink>,
@@ -71,7 +77,6 @@ pub(in crate::runtime) struct LeaseReview {
 }
 
 /// An unanswered claim.
-#[derive(Debug)]
 pub(in crate::runtime) struct OpenClaim {
     link: Arc<CreditorLink>,
     weight: u64,
@@ -112,14 +117,8 @@ impl HeldResource {
     }
 }
 
-impl core::fmt::Debug for HeldResource {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("HeldResource").finish_non_exhaustive()
-    }
-}
-
 /// A debtor's sessions, and the view that maps resources to them.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(in crate::runtime) struct Routes {
     view: Option<Arc<View>>,
     links: SmallVec<[Arc<CreditorLink>; 1]>,
@@ -143,7 +142,6 @@ pub(in crate::runtime) struct Routes {
 }
 
 /// The loans that one view moves from one session to the same new root. They share a lease.
-#[derive(Debug)]
 struct OrphanGroup {
     /// The epoch of that view. The loans that a later view moves may have a later deadline, on
     /// which their holders rely.
@@ -245,7 +243,7 @@ impl Routes {
         // A lease that has already ended is due immediately, because its resources have yet to be
         // notified.
         let links = self.watched.iter().filter_map(Weak::upgrade);
-        let deadlines = links.map(|link| link.lease.deadline().unwrap_or(Time::ZERO));
+        let deadlines = links.map(|link| link.valid_until());
         deadlines.min().filter(|&deadline| deadline < Time::MAX)
     }
 

@@ -11,6 +11,7 @@ use crate::credit::Opaque;
 use crate::error::PeerMisbehaved;
 use crate::id::{Order, PeerId, ResourceKey};
 use crate::item::Item;
+use crate::message::Refusal;
 use crate::message::{Blockers, Message};
 use crate::modes::{Layout, ModeTable};
 use crate::owner::ShutdownStage;
@@ -262,9 +263,8 @@ impl<T: ResourceType> AnyTable for Table<T> {
         // On a debtor, a resource that has a written value is never compacted. An unknown value
         // need not be returned, because the creditor assumes it when the session ends.
         self.each_awake(|resource| {
-            let weight = resource
-                .unreturned_bytes()
-                .map(|bytes| bytes + RETURNED_VALUE_WEIGHT);
+            let bytes = resource.unreturned_bytes();
+            let weight = bytes.map(|bytes| bytes + RETURNED_VALUE_WEIGHT);
             if let Some(remaining) = weight.and_then(|weight| bytes_left.checked_sub(weight)) {
                 bytes_left = remaining;
                 resource.return_spare();
@@ -324,9 +324,9 @@ impl<T: ResourceType> AnyTable for Table<T> {
             // not be counted.
             let shard = shard.lock();
             totals.add(&shard.totals);
-            shard
-                .entries()
-                .for_each(|entry| totals.add(&entry.totals()));
+            for entry in shard.entries() {
+                totals.add(&entry.totals());
+            }
         }
         totals
     }
@@ -366,7 +366,7 @@ impl<T: ResourceType> Table<T> {
 
     /// Refuses a request or a claim, or sends granted credit back.
     fn refuse(&self, from: PeerId, item: Item, blockers: Blockers) {
-        if let Some(answer) = refusal_of(item, blockers) {
+        if let Some(answer) = refusal_of(item, Refusal::Refused, blockers) {
             Resource::<T>::in_fragments(answer, |item| self.context.queue(from, item));
             self.context.host.flush(from);
         }

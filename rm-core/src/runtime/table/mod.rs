@@ -417,10 +417,8 @@ impl<T: ResourceType> Table<T> {
 
     /// Calls `f` for every resource that a debtor is waiting for, without holding a shard's lock.
     fn each_awaited_by(&self, debtor: PeerId, f: impl FnMut(&Arc<Resource<T>>)) {
-        let awaited = self
-            .shards
-            .iter()
-            .flat_map(|shard| shard.lock().awaited_by(debtor));
+        let shards = self.shards.iter();
+        let awaited = shards.flat_map(|shard| shard.lock().awaited_by(debtor));
         awaited.collect::<Vec<_>>().iter().for_each(f);
     }
 

@@ -60,14 +60,9 @@ impl ListCursors {
         cursor.after = Some(after);
 
         let mut cursors = self.0.lock();
-        let oldest = || {
-            let indexed = cursors.iter().enumerate();
-            indexed
-                .min_by_key(|(_, cursor)| cursor.scanned_at)
-                .map(|(index, _)| index)
-        };
-        let index = oldest().filter(|_| cursors.len() >= CURSORS_MAX);
-        let former = index.map(|index| cursors.swap_remove(index));
+        let oldest = (0..cursors.len()).min_by_key(|&index| cursors[index].scanned_at);
+        let oldest = oldest.filter(|_| cursors.len() >= CURSORS_MAX);
+        let former = oldest.map(|index| cursors.swap_remove(index));
         cursors.push(cursor);
         drop(cursors);
 

@@ -189,9 +189,8 @@ impl<T: ResourceType> Shard<T> {
     }
 
     pub(crate) fn remove(&mut self, key: &ResourceKey) -> Option<ShardEntry<T>> {
-        let found = self
-            .entries
-            .find_entry(table_hash(key), |entry| entry.key() == key);
+        let hash = spread(name_hash(key));
+        let found = self.entries.find_entry(hash, |entry| entry.key() == key);
         let (entry, _) = found.ok()?.remove();
         Some(entry)
     }
@@ -318,12 +317,8 @@ impl<T: ResourceType> Shard<T> {
             return self.at(bucket);
         };
 
-        let mut names = self
-            .debtors
-            .known(debtor)
-            .iter()
-            .enumerate()
-            .skip(*position);
+        let known = self.debtors.known(debtor);
+        let mut names = known.iter().enumerate().skip(*position);
         let (index, &name) = names.find(|(_, name)| named(entries, **name).next().is_some())?;
         *position = index + 1;
         self.named(name).next()
@@ -412,11 +407,6 @@ fn rehash<T: ResourceType>(entry: &ShardEntry<T>) -> u64 {
 
 fn name_hash(key: &ResourceKey) -> NameHash {
     NameHash(key.hash() as u32)
-}
-
-/// Returns the hash that locates `key` in the shard's hash table.
-fn table_hash(key: &ResourceKey) -> u64 {
-    spread(name_hash(key))
 }
 
 /// Spreads a name hash over 64 bits, because the hash table uses both the lowest and the highest
