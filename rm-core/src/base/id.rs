@@ -101,11 +101,8 @@ impl fmt::Display for Order {
             Class::Convert => "c",
             Class::New => "",
         };
-        write!(
-            f,
-            "{class}#{}.{:x}.{}",
-            self.stamp.0, self.party.node.0, self.seq
-        )
+        let (stamp, node, seq) = (self.stamp.0, self.party.node.0, self.seq);
+        write!(f, "{class}#{stamp}.{node:x}.{seq}")
     }
 }
 
@@ -210,18 +207,13 @@ impl ResourceKey {
     pub fn new(bytes: &[u8]) -> Result<Self, BadName> {
         BadName::check(bytes)?;
         let mut short = [0; 23];
-        Ok(Self(
-            match (
-                NonZeroU8::new(bytes.len() as u8),
-                short.get_mut(..bytes.len()),
-            ) {
-                (Some(length), Some(start)) => {
-                    start.copy_from_slice(bytes);
-                    KeyBytes::Short(length, short)
-                }
-                _ => KeyBytes::Long(bytes.into()),
-            },
-        ))
+        let length = NonZeroU8::new(bytes.len() as u8);
+        let (Some(length), Some(start)) = (length, short.get_mut(..bytes.len())) else {
+            return Ok(Self(KeyBytes::Long(bytes.into())));
+        };
+
+        start.copy_from_slice(bytes);
+        Ok(Self(KeyBytes::Short(length, short)))
     }
 
     /// Returns the hash of the name. The high half selects the shard, and the low half identifies

@@ -33,10 +33,7 @@ impl Waits {
 
     /// Returns the index of the bucket that counts a wait.
     pub(crate) fn bucket_of(waited: Duration) -> usize {
-        Self::BOUNDS
-            .iter()
-            .take_while(|bound| **bound < waited)
-            .count()
+        Self::BOUNDS.partition_point(|bound| *bound < waited)
     }
 
     /// Records one wait.

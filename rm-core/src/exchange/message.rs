@@ -345,12 +345,17 @@ impl Blocker {
 
     /// Like [`cause`](Self::cause), with a text and the name of the node that denied the request.
     pub(crate) fn cause_with_details(cause: DenialCause, text: &str, node: &str) -> Blockers {
-        smallvec::smallvec![Self {
+        smallvec::smallvec![Self::rule(cause.tag(), text, node)]
+    }
+
+    /// Returns a blocker of the kind [`BlockerKind::Rule`], whose note has the given fields.
+    pub(crate) fn rule(mode: &str, label: &str, node: &str) -> Self {
+        Self {
             party: Incarnation::default(),
             kind: BlockerKind::Rule,
-            note: Some(Note::new(cause.tag(), text, node)),
+            note: Some(Note::new(mode, label, node)),
             value: None,
-        }]
+        }
     }
 
     /// Returns `true` if this blocker states `cause`.

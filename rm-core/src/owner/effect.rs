@@ -130,11 +130,8 @@ pub(crate) enum Undecided {
 impl Counts {
     /// Returns each policy decision that was made, with its count.
     pub fn decisions(&self) -> impl Iterator<Item = (Decision, u64)> + use<> {
-        let decided = self.decided;
-        Decision::ALL
-            .into_iter()
-            .map(move |decision| (decision, decided[decision as usize]))
-            .filter(|&(_, count)| count > 0)
+        let counts = Decision::ALL.into_iter().zip(self.decided);
+        counts.filter(|&(_, count)| count > 0)
     }
 
     /// Returns the waiting times of debtors' requests that were granted here. Excludes requests

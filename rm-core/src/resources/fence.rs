@@ -154,8 +154,7 @@ impl FenceClock {
     /// Moves a root's clock into a new epoch, whose tokens are larger than all tokens of older
     /// epochs.
     pub(crate) const fn enter_epoch(&mut self, epoch: u32) {
-        let fresh = Self::root(epoch, self.now);
-        *self = fresh;
+        *self = Self::root(epoch, self.now);
     }
 }
 

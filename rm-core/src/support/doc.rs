@@ -27,11 +27,7 @@ pub fn domain() -> Domain {
 ///
 /// Panics if the future is pending.
 pub fn block_on<F: Future>(future: F) -> F::Output {
-    let mut future = pin!(future);
-    match future
-        .as_mut()
-        .poll(&mut Context::from_waker(Waker::noop()))
-    {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => output,
         Poll::Pending => panic!("the example's future is pending and would never complete"),
     }

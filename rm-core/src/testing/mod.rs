@@ -19,6 +19,8 @@
     reason = "the test kit is not part of the sans-IO core"
 )]
 
+#[doc(hidden)]
+pub mod clock_jumps;
 pub mod cluster;
 mod compatibility;
 pub mod explore;

@@ -6,8 +6,7 @@ use thiserror::Error;
 
 use super::action::{Access, Action, NeededRights};
 use super::identity::Identity;
-use crate::id::{Incarnation, Note};
-use crate::message::{Blocker, BlockerKind};
+use crate::message::Blocker;
 
 /// How much of a resource an identity may borrow.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,16 +104,7 @@ impl Forbidden {
 
     /// Converts this access denial into a `Blocker`, which reports why a request was not granted.
     pub(crate) fn blocker(&self) -> Blocker {
-        Blocker {
-            party: Incarnation::default(),
-            kind: BlockerKind::Rule,
-            note: Some(Note::new(
-                self.action(),
-                &self.rule(),
-                self.identity.as_str(),
-            )),
-            value: None,
-        }
+        Blocker::rule(self.action(), &self.rule(), self.identity.as_str())
     }
 
     /// Returns the name of the requested action, or `connect` if the caller tried to connect.

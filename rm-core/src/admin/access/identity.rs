@@ -57,18 +57,14 @@ impl Identity {
     /// reserved for peers without a certificate.
     pub fn certified(name: &str) -> Result<Self, BadIdentity> {
         match name {
-            "" => return Err(BadIdentity::Empty),
-            _ if name.len() > IDENTITY_BYTES_MAX => {
-                return Err(BadIdentity::TooLong { bytes: name.len() });
-            }
-            _ if name.chars().any(is_unprintable) => return Err(BadIdentity::Unprintable),
-            _ if name.contains('*') => return Err(BadIdentity::Wildcard),
-            _ if [ANONYMOUS, OWN].contains(&name) || name.starts_with(UNIX) => {
-                return Err(BadIdentity::Reserved);
-            }
-            _ => {}
+            "" => Err(BadIdentity::Empty),
+            _ if name.len() > IDENTITY_BYTES_MAX => Err(BadIdentity::TooLong { bytes: name.len() }),
+            _ if name.chars().any(is_unprintable) => Err(BadIdentity::Unprintable),
+            _ if name.contains('*') => Err(BadIdentity::Wildcard),
+            ANONYMOUS | OWN => Err(BadIdentity::Reserved),
+            _ if name.starts_with(UNIX) => Err(BadIdentity::Reserved),
+            _ => Ok(Self(name.into())),
         }
-        Ok(Self(name.into()))
     }
 
     /// Returns the identity as a string.

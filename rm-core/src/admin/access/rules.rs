@@ -131,10 +131,7 @@ impl Rule {
             let bad = || BadRule::Identity { text: text.into() };
             Pattern::parse(text).ok_or_else(bad)
         };
-        let who = who
-            .into_iter()
-            .map(pattern)
-            .collect::<Result<Vec<_>, _>>()?;
+        let who: Vec<_> = who.into_iter().map(pattern).collect::<Result<_, _>>()?;
         let what = what.into_iter().collect::<Vec<_>>();
         check_count("who", who.len())?;
         if what.is_empty() {
@@ -165,11 +162,8 @@ impl Rule {
         let prefixes = prefixes.into_iter().map(|prefix| prefix.as_ref().to_vec());
         self.names = prefixes.collect();
         check_count("names", self.names.len())?;
-        let lengths = self.names.iter().map(Vec::len);
-        match lengths
-            .into_iter()
-            .find(|len| *len == 0 || *len > NAME_BYTES_MAX)
-        {
+        let mut lengths = self.names.iter().map(Vec::len);
+        match lengths.find(|len| *len == 0 || *len > NAME_BYTES_MAX) {
             Some(bytes) => Err(BadRule::Name { bytes }),
             None => Ok(self),
         }
@@ -234,10 +228,8 @@ impl Rule {
 
     /// Returns `true` if this rule, used as a deny rule, denies everything that `allow` allows.
     fn denies_all_of(&self, allow: &Self) -> bool {
-        let who = allow
-            .who
-            .iter()
-            .all(|who| self.who.iter().any(|own| own.covers(who)));
+        let is_covered = |who| self.who.iter().any(|own| own.covers(who));
+        let who = allow.who.iter().all(is_covered);
         let starts = |name: &Vec<u8>| self.names.iter().any(|own| name.starts_with(own));
         let names =
             self.names.is_empty() || (!allow.names.is_empty() && allow.names.iter().all(starts));
@@ -245,11 +237,11 @@ impl Rule {
         let types =
             self.types.is_empty() || (!allow.types.is_empty() && allow.types.iter().all(has));
         // Allowing `Write` also allows `Read`, which remains allowed unless reads are denied.
-        let given = allow.what.iter().flat_map(|what| match what {
+        let mut given = allow.what.iter().flat_map(|what| match what {
             Action::Write => [Action::Write, Action::Read],
             other => [*other, *other],
         });
-        let mut given = given;
+
         let what = given.all(|given| self.what.iter().any(|own| own.takes(given)));
         who && names && types && what
     }
@@ -335,16 +327,12 @@ impl Rules {
         for (index, rule) in allow.iter().enumerate() {
             let number = index + 1;
             if let Some(same) = allow[..index].iter().position(|other| other == rule) {
-                return Err(BadRules::Twice {
-                    number,
-                    same: same + 1,
-                });
+                let same = same + 1;
+                return Err(BadRules::Twice { number, same });
             }
             if let Some(deny) = deny.iter().position(|deny| deny.denies_all_of(rule)) {
-                return Err(BadRules::Unreachable {
-                    number,
-                    deny: deny + 1,
-                });
+                let deny = deny + 1;
+                return Err(BadRules::Unreachable { number, deny });
             }
         }
         // `denies_all_of` ignores these meanings, so they never make a rule set invalid.
@@ -353,11 +341,8 @@ impl Rules {
                 let number = index + 1;
                 return Err(BadRules::NoSuchUser { number, text });
             }
-            let meanings = rule
-                .names
-                .iter()
-                .map(|name| evident_meanings(name, &rule.types));
-            rule.meanings = meanings.flatten().collect();
+            let meanings_of = |name: &Vec<u8>| evident_meanings(name, &rule.types);
+            rule.meanings = rule.names.iter().flat_map(meanings_of).collect();
         }
         Ok(Self {
             is_closed: count > 0,
@@ -459,13 +444,16 @@ impl Rules {
         action: Action,
         only: Option<TypeId>,
     ) -> Result<(), Forbidden> {
-        let giving = self
-            .allow
-            .iter()
-            .filter(|rule| rule.gives(identity, action));
+        let giving = self.rules_giving(identity, action);
         let listed = giving.flat_map(|rule| rule.scopes(only));
         let scopes = [RuleScope::Prefix(only, &[])].into_iter().chain(listed);
         any_allowed(scopes.map(|scope| self.decide(identity, action, scope)))
+    }
+
+    /// Returns the allow rules that let `identity` perform `action` on some target.
+    fn rules_giving(&self, identity: &Identity, action: Action) -> impl Iterator<Item = &Rule> {
+        let allow = self.allow.iter();
+        allow.filter(move |rule| rule.gives(identity, action))
     }
 
     /// Returns the number of rules.

@@ -295,11 +295,10 @@ impl<G: NodeView> Traversal<'_, G> {
             }
         }
 
-        let waits = match older {
-            Some(older) => vec![older],
-            None => standing
-                .as_ref()
-                .map_or_else(Vec::new, |standing| standing.waits.clone()),
+        let waits = match (older, &standing) {
+            (Some(older), _) => vec![older],
+            (None, Some(standing)) => standing.waits.clone(),
+            (None, None) => Vec::new(),
         };
 
         for wait in waits {
@@ -333,11 +332,8 @@ impl<G: NodeView> Traversal<'_, G> {
         if probe.again.is_some() || probe.is_repeat() {
             return;
         }
-        let earlier = state
-            .waits
-            .iter()
-            .filter(|wait| wait.request.stamp.0 < probe.number);
-        let mut earlier = earlier.peekable();
+        let is_earlier = |wait: &&Wait| wait.request.stamp.0 < probe.number;
+        let mut earlier = state.waits.iter().filter(is_earlier).peekable();
         if earlier.peek().is_some() && self.node_view.takes_over(to, probe.number) {
             self.open
                 .extend(earlier.map(|wait| (None, begin(probe.number, state, wait))));

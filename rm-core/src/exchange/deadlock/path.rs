@@ -65,12 +65,7 @@ pub(super) fn extended(path: &[Link], next: Link) -> Option<Vec<Link>> {
     let count = omitted.iter().map(Link::edges).fold(0, u64::saturating_add);
     let summary = Link::summary(count, digest(omitted), last);
 
-    (count <= OMITTED_MAX).then(|| {
-        head.iter()
-            .cloned()
-            .chain([summary, last.clone(), next])
-            .collect()
-    })
+    (count <= OMITTED_MAX).then(|| [head, &[summary, last.clone(), next]].concat())
 }
 
 /// Hashes a sequence of edges, without the fields that can be hidden. The result may depend on the

@@ -178,10 +178,8 @@ impl History {
     /// Returns the known state of resources without a ledger. Returns `None` unless this member was
     /// the sole active root in the most recent view that had a root.
     pub fn as_only_root(&self, now: Time) -> Option<MissingValues> {
-        let last = self
-            .past
-            .iter()
-            .rfind(|past| roots(&past.view).count() > 0)?;
+        let has_root = |past: &&AdoptedView| roots(&past.view).count() > 0;
+        let last = self.past.iter().rfind(has_root)?;
         let activation = last.activation.as_ref()?;
         roots(&last.view).eq([self.me]).then(|| {
             if !activation.unclaimed_elsewhere.remaining(now).is_zero() {
@@ -271,16 +269,13 @@ impl History {
             None => lent_until(until, NameSummary::everything()),
         };
 
+        let doubted_types = histories.iter().flat_map(|history| &history.doubted_types);
         let activation = Activation {
             may_be_lost: since.is_none(),
             lost,
             unclaimed_elsewhere: unclaimed.clone(),
             unclaimed,
-            doubted_types: histories
-                .iter()
-                .flat_map(|history| &history.doubted_types)
-                .copied()
-                .collect(),
+            doubted_types: doubted_types.copied().collect(),
             histories,
             view,
         };
@@ -460,21 +455,16 @@ impl MemberHistory {
         lent_until: &mut impl FnMut(Time, NameSummary) -> MissingLedger,
         listed: &mut Vec<PeerId>,
     ) -> Self {
-        let ReportedHistory {
-            member,
-            arrived,
-            past,
-        } = reported;
-        let doubted_types = past.iter().flat_map(|past| &past.doubted_types);
+        let doubted_types = reported.past.iter().flat_map(|past| &past.doubted_types);
         let doubted_types = doubted_types.copied().collect();
 
-        let past = past.into_iter().map(|past| {
+        let past = reported.past.into_iter().map(|past| {
             let is_by_type = !past.doubted_types.is_empty();
             let missing = past.remaining.map(|remaining| {
                 if remaining.is_zero() || (is_by_type && remaining == DOUBT) {
                     return MissingLedger::Free;
                 }
-                let (until, names) = floor.apply(arrived, remaining, past.unclaimed);
+                let (until, names) = floor.apply(reported.arrived, remaining, past.unclaimed);
                 let missing = lent_until(until, names);
 
                 // The list omits the holders of loans that were renewed without the reporter.
@@ -491,10 +481,9 @@ impl MemberHistory {
                 missing,
             }
         });
-        let past = past.collect();
         Self {
-            member,
-            past,
+            member: reported.member,
+            past: past.collect(),
             doubted_types,
         }
     }

@@ -49,9 +49,9 @@ pub(crate) fn postponed(now: Time, until: Time, floor: Time) -> Time {
 }
 
 /// All of one lender's placeholders for debtors without a session.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct PseudoDebtors {
-    next: u64,
+    added: u64,
     all: BTreeMap<PeerId, PseudoDebtor>,
     /// The pseudo debtors, ordered by expiry time.
     ends: BTreeSet<(Time, PeerId)>,
@@ -59,27 +59,11 @@ pub struct PseudoDebtors {
     holders: BTreeSet<(LoanHolder, PeerId)>,
 }
 
-impl Default for PseudoDebtors {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl PseudoDebtors {
-    /// Creates an empty set.
-    pub const fn new() -> Self {
-        Self {
-            next: FIRST,
-            all: BTreeMap::new(),
-            ends: BTreeSet::new(),
-            holders: BTreeSet::new(),
-        }
-    }
-
     /// Adds a pseudo debtor that stands in for `holder` and expires at `until`.
     pub fn add(&mut self, holder: LoanHolder, until: Time) -> PeerId {
-        let peer = PeerId(self.next);
-        self.next += 1;
+        let peer = PeerId(FIRST + self.added);
+        self.added += 1;
         self.all.insert(peer, PseudoDebtor { holder, until });
         self.ends.insert((until, peer));
         self.holders.insert((holder, peer));

@@ -92,15 +92,14 @@ impl NameSummary {
     /// Returns the names that both summaries cover. The result may exceed [`PATTERNS_MAX`].
     pub(crate) fn intersection(&self, other: &Self) -> Self {
         // Two patterns overlap only if one of them includes the other.
-        let own = self
-            .patterns
-            .iter()
-            .filter(|pattern| other.has(pattern.position()));
-        let theirs = other
-            .patterns
-            .iter()
-            .filter(|pattern| self.has(pattern.position()));
-        own.chain(theirs).cloned().collect()
+        let own = self.included_in(other);
+        own.chain(other.included_in(self)).cloned().collect()
+    }
+
+    /// Returns the patterns of this summary that `other` includes.
+    fn included_in(&self, other: &Self) -> impl Iterator<Item = &SummaryPattern> {
+        let patterns = self.patterns.iter();
+        patterns.filter(|pattern| other.has(pattern.position()))
     }
 
     /// Returns a summary that includes this one and has at most [`PATTERNS_MAX`] patterns.

@@ -232,13 +232,6 @@ impl LeaseTerms {
     pub fn silence(self) -> Duration {
         self.length / 2
     }
-
-    /// Returns the threshold for detecting clock jumps, which is one eighth of the lease duration.
-    /// A larger gap between two clock readings counts as a jump.
-    #[must_use]
-    pub fn jump(self) -> Duration {
-        self.length / 8
-    }
 }
 
 impl Default for LeaseTerms {
@@ -569,9 +562,7 @@ impl CreditorLease {
         // The debtor keeps its latest deadline, so a short lease does not cancel a longer one that
         // was granted earlier.
         let wait_ends = self.received_at.after(LeaseTerms::wait(length));
-        let promised_until = self
-            .promised_until
-            .map_or(wait_ends, |earlier| earlier.max(wait_ends));
+        let promised_until = wait_ends.max(self.promised_until.unwrap_or(Time::ZERO));
         self.promised_until = Some(promised_until);
 
         // This can move the time back, because `on_renew` assumed the full lease duration.
@@ -598,55 +589,6 @@ impl CreditorLease {
     #[must_use]
     pub const fn take_back_at(&self) -> Time {
         self.reclaim_at
-    }
-}
-
-/// A detector of clock jumps, which indicate that the process was paused. After a jump, the driver
-/// should read its sockets before it runs timers.
-///
-/// A creditor that was paused wakes up with unread renewals and with every lease expired.
-/// Reclaiming the loans would be safe, because no renewal was answered in the meantime, but it
-/// would be unnecessary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct JumpWatch {
-    /// The longest gap between two clock readings that is not a jump.
-    threshold: Duration,
-    last_reading: Time,
-}
-
-/// The result of [`JumpWatch::check`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "there are no other outcomes")]
-pub enum ClockCheck {
-    /// The clock jumped. Drain the sockets, then run timers.
-    Jumped,
-    /// The clock advanced normally.
-    Steady,
-}
-
-impl JumpWatch {
-    /// Creates a detector that starts at `now`.
-    #[must_use]
-    pub fn new(now: Time, terms: LeaseTerms) -> Self {
-        Self {
-            threshold: terms.jump(),
-            last_reading: now,
-        }
-    }
-
-    /// Checks whether the clock has jumped. Call this before running timers, and at least every
-    /// eighth of the lease duration. Otherwise idle time is mistaken for a jump, which only costs
-    /// an extra read of the sockets.
-    #[must_use]
-    pub fn check(&mut self, now: Time) -> ClockCheck {
-        let elapsed = now.since(self.last_reading);
-        self.last_reading = now;
-
-        if elapsed > self.threshold {
-            ClockCheck::Jumped
-        } else {
-            ClockCheck::Steady
-        }
     }
 }
 

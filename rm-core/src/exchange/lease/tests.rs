@@ -213,11 +213,3 @@ fn creditor_waits_exactly_for_longest_granted_lease() {
     lease.on_answer(Duration::from_secs(1));
     assert_eq!(lease.take_back_at(), ms(1_000 + 5_120));
 }
-
-#[test]
-fn a_clock_that_moved_by_more_than_an_eighth_of_the_lease_has_jumped() {
-    let mut watch = JumpWatch::new(ms(0), terms());
-    assert_eq!(watch.check(ms(1_250)), ClockCheck::Steady);
-    assert_eq!(watch.check(ms(2_501)), ClockCheck::Jumped);
-    assert_eq!(watch.check(ms(2_502)), ClockCheck::Steady);
-}

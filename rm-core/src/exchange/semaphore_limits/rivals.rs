@@ -219,14 +219,11 @@ impl Limits {
     /// Makes the scheduled requests to the rival `id` due, if `applies` to their last verdict.
     pub(super) fn hasten_requests(&mut self, id: LimitId, applies: fn(Option<Verdict>) -> bool) {
         let serials = self.entries_of(id.name).map(|(_, serial)| serial);
-        let paused = serials.filter(|serial| {
-            self.entries[serial]
-                .rivals
-                .get(&id.limit)
-                .is_some_and(|it| {
-                    matches!(it.request, Request::Scheduled(..)) && applies(it.last_verdict)
-                })
-        });
+        let is_paused = |rival: &Rival| {
+            matches!(rival.request, Request::Scheduled(..)) && applies(rival.last_verdict)
+        };
+        let rival_of = |serial: &Serial| self.entries[serial].rivals.get(&id.limit);
+        let paused = serials.filter(|serial| rival_of(serial).is_some_and(is_paused));
         for serial in Vec::from_iter(paused) {
             self.schedule(serial, id.limit, Time::ZERO);
         }
@@ -242,10 +239,9 @@ impl Limits {
     }
 
     fn first_request(&self, root: Option<RootId>) -> Option<ScheduledRequest> {
-        let mut requests = self
-            .requests
-            .range((root, Time::ZERO, 0, NonZeroU64::MIN)..);
-        requests.next().copied().filter(|it| it.0 == root)
+        let start = (root, Time::ZERO, 0, NonZeroU64::MIN);
+        let first = self.requests.range(start..).next();
+        first.copied().filter(|request| request.0 == root)
     }
 
     pub(super) fn next_request_time(&self, root: Option<RootId>) -> Option<Time> {

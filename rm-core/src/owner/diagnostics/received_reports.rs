@@ -8,7 +8,7 @@
 //! A question is a flag in a recall that is sent anyway. A debtor is asked at most once in each
 //! [`REPORT_DELAY`], and not while its holders are known.
 
-use super::reports::REPORT_DELAY;
+use super::reports::{REPORT_DELAY, distinct};
 use crate::credit::{Credit as _, Level as _};
 use crate::id::{Order, PeerId};
 use crate::message::{BLOCKERS_MAX, Blocker, Blockers, Step};
@@ -42,16 +42,8 @@ impl<T: ResourceType> Owner<T> {
     ) -> impl Iterator<Item = Blocker> {
         let debtors = self.debtors.loan_holders();
         let others = debtors.filter(move |(peer, _)| Some(*peer) != requester);
-        others.flat_map(|(_, debtor)| {
-            // One hold can block several steps.
-            let mut holders = Blockers::new();
-            for holder in debtor.holders_of(missing) {
-                if holders.len() < BLOCKERS_MAX && !holders.contains(holder) {
-                    holders.push(holder.clone());
-                }
-            }
-            holders
-        })
+        // One hold can block several steps.
+        others.flat_map(|(_, debtor)| distinct(debtor.holders_of(missing).cloned(), BLOCKERS_MAX))
     }
 
     /// Lets the next recall of each recalled debtor ask for a report.

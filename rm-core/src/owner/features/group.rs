@@ -15,14 +15,13 @@ use std::collections::BTreeSet;
 use crate::credit::Credit;
 use crate::id::{Class, GroupId, Token};
 use crate::owner::effect::Effects;
-use crate::owner::{Owner, Requester, Waiting, sum};
+use crate::owner::{Owner, Requester, Waiting, sum, sum_all};
 use crate::resource::ResourceType;
 
 impl<T: ResourceType> Owner<T> {
     /// Returns the total credit held by the members of a group.
     pub(super) fn held_by(&self, group: GroupId) -> T::Credit {
-        let parts = self.holds.of_group(group).map(|(_, hold)| hold);
-        parts.fold(T::Credit::empty(), |total, hold| sum(&total, &hold.credit))
+        sum_all(self.holds.of_group(group).map(|(_, hold)| &hold.credit))
     }
 
     /// Returns the credit that a local request already has: the hold being converted, or its
@@ -108,11 +107,8 @@ impl<T: ResourceType> Owner<T> {
     ) -> bool {
         let mut behind = BTreeSet::new();
         for &group in groups {
-            if self
-                .holds
-                .of_group(group)
-                .any(|(_, hold)| !hold.credit.is_empty())
-            {
+            let mut members = self.holds.of_group(group);
+            if members.any(|(_, hold)| !hold.credit.is_empty()) {
                 behind.extend(self.waiting.unpromoted(group));
             }
         }

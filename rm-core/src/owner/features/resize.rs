@@ -2,7 +2,7 @@
 
 use crate::credit::{Credit, Level};
 use crate::error::Denied;
-use crate::id::{Class, Order, Token};
+use crate::id::{Class, Token};
 use crate::owner::effect::{Effect, Effects};
 use crate::owner::tables::hold::Membership;
 use crate::owner::{Conversion, Owner, Precedence, Requester, Spare, Waiting, sum};
@@ -84,10 +84,7 @@ impl<T: ResourceType> Owner<T> {
         // No request can be waiting for an empty hold, so its conversion needs no priority.
         let mut order = conversion.order;
         if is_alone && hold.credit.is_empty() {
-            order = Order {
-                class: Class::New,
-                ..order
-            };
+            order.class = Class::New;
         }
 
         // Other nodes need the description to order conversions that wait for each other.
@@ -226,10 +223,8 @@ impl<T: ResourceType> Owner<T> {
             "the token of a new hold must be unused"
         );
 
-        let hold = self
-            .holds
-            .get_mut(token)
-            .expect("the token to split must have a hold");
+        let hold = self.holds.get_mut(token);
+        let hold = hold.expect("the token to split must have a hold");
         assert!(hold.group().is_none(), "cannot split a group's hold");
         assert!(
             hold.credit.covers(part),
@@ -266,14 +261,8 @@ impl<T: ResourceType> Owner<T> {
             );
         }
 
-        let one = self
-            .holds
-            .get(into)
-            .expect("both tokens to merge must have a hold");
-        let other = self
-            .holds
-            .get(from)
-            .expect("both tokens to merge must have a hold");
+        let holds = [into, from].map(|token| self.holds.get(token));
+        let [one, other] = holds.map(|hold| hold.expect("both tokens to merge must have a hold"));
 
         let is_alike = one.yields_within() == other.yields_within();
         if one.group().is_some() || other.group().is_some() || !is_alike {
@@ -294,14 +283,10 @@ impl<T: ResourceType> Owner<T> {
             fence = self.fence.tick();
         }
 
-        let other = self
-            .holds
-            .remove(from)
-            .expect("its presence was checked above");
-        let hold = self
-            .holds
-            .get_mut(into)
-            .expect("its presence was checked above");
+        let other = self.holds.remove(from);
+        let other = other.expect("its presence was checked above");
+        let hold = self.holds.get_mut(into);
+        let hold = hold.expect("its presence was checked above");
         hold.merge(other, fence);
 
         // No credit was freed, but the supply of fencing tokens may now be running low.

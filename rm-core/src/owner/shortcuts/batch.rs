@@ -85,10 +85,8 @@ impl<T: ResourceType> Owner<T> {
 
         if let Some(batch) = &mut self.batch {
             // A batch that saved little work only added latency, so batching pauses.
-            let saving = batch
-                .inputs
-                .checked_sub(1)
-                .map(|passes| passes.saturating_mul(batch.work));
+            let saved_passes = batch.inputs.checked_sub(1);
+            let saving = saved_passes.map(|passes| passes.saturating_mul(batch.work));
             let earlier_work = match saving {
                 Some(..SAVING_MIN) => 0,
                 _ => WORK_BEFORE_BATCHING.min(batch.earlier_work + batch.work),
@@ -111,10 +109,7 @@ impl<T: ResourceType> Owner<T> {
                 walk.waits
             };
             let per_request = 1 + self.debtors.loan_holders().len() / DEBTORS_PER_WORK;
-            let steps = self
-                .recall
-                .iter()
-                .map(|recalled| interval_count(&recalled.step.keep));
+            let steps = self.recall_steps().map(|step| interval_count(&step.keep));
             self.note_work(walk.intervals + waits * per_request + steps.sum::<usize>());
         }
     }

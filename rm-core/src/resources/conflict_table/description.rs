@@ -1,7 +1,7 @@
 //! Resource types as plain data, which nodes exchange to learn and compare conflict tables.
 
 use super::table::{MODES_MAX, ModeRow, contains};
-use crate::credit::Malformed;
+use crate::credit::{Malformed, take_element};
 use crate::id::TypeId;
 
 /// Maximum number of resource types that a node lists.
@@ -105,15 +105,13 @@ impl ModeTable {
         while let [low, high, access @ (0 | 1), rest @ ..] = bytes
             && modes.len() < MODES_MAX
         {
-            let (length, rest) = crate::number::decode(rest)?;
-            let length = usize::try_from(length).map_err(|_| Malformed)?;
-            let (name, rest) = rest.split_at_checked(length).ok_or(Malformed)?;
+            bytes = rest;
+            let name = take_element(&mut bytes)?;
             modes.push(ModeDescription {
                 name: str::from_utf8(name).map_err(|_| Malformed)?.into(),
                 is_read_only: *access == 1,
                 conflicts: u16::from_le_bytes([*low, *high]),
             });
-            bytes = rest;
         }
         bytes.is_empty().then_some(Self(modes)).ok_or(Malformed)
     }

@@ -49,11 +49,8 @@ impl<'a> TableError<'a> {
                 text = self.modes[names].as_bytes();
                 names += 1;
             }
-            if let Some((space, _)) = message
-                .split_at_mut(length)
-                .1
-                .split_at_mut_checked(text.len())
-            {
+            let (_, unused) = message.split_at_mut(length);
+            if let Some((space, _)) = unused.split_at_mut_checked(text.len()) {
                 space.copy_from_slice(text);
                 length += text.len();
             }

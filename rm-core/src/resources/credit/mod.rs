@@ -32,7 +32,7 @@ pub use self::classes::{ClassMask, ClassTag, Classes, InClasses};
 pub use self::compatibility::InClass;
 #[doc(hidden)]
 pub use self::intervals::Intervals;
-pub(crate) use self::product::{decode_element, encode_element};
+pub(crate) use self::product::{decode_element, encode_element, take_element};
 pub use self::units::Units;
 pub use crate::primitives::Malformed;
 

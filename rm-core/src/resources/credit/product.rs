@@ -158,7 +158,7 @@ pub(crate) fn decode_element<C: Credit>(bytes: &mut &[u8]) -> Result<C, Malforme
 }
 
 /// Returns the encoding of the first element of `bytes`, and advances `bytes` past it.
-pub(super) fn take_element<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
+pub(crate) fn take_element<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
     let (length, rest) = number::decode(bytes)?;
     let length = usize::try_from(length).map_err(|_| Malformed)?;
     let (element, rest) = rest.split_at_checked(length).ok_or(Malformed)?;

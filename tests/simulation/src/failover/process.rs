@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use rm_core::driver::Driver;
 use rm_core::id::{Boot, Incarnation, NodeId, ResourceKey};
-use rm_core::lease::{ClockCheck, LeaseTerms};
+use rm_core::lease::LeaseTerms;
 use rm_core::owner::Settings;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::{Domain, DomainSettings, Host, Role};
+use rm_core::testing::clock_jumps::ClockCheck;
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
 use rm_protocol::cluster::{Lender, SavedLedgers};

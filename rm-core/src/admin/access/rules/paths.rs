@@ -86,8 +86,7 @@ impl Rules {
 
         let below = prefix_below(key);
         Allowance::of(|action| {
-            let giving = self.allow.iter();
-            let giving = giving.filter(|rule| rule.gives(identity, action));
+            let giving = self.rules_giving(identity, action);
             let listed = giving.flat_map(|rule| rule.names.iter().map(Vec::as_slice));
             let narrower = listed.filter(|prefix| prefix.starts_with(&below));
             let scopes = [&below[..]].into_iter().chain(narrower);

@@ -68,7 +68,7 @@ fn founder(pseudo_debtors: &mut PseudoDebtors) -> History {
 
 #[test]
 fn founder_knows_that_nothing_is_lent() {
-    let history = founder(&mut PseudoDebtors::new());
+    let history = founder(&mut PseudoDebtors::default());
     assert_eq!(
         history.root_status(at(0), TYPE, &key(&["a"])),
         RootStatus::Active(MissingLedger::Free)
@@ -78,7 +78,7 @@ fn founder_knows_that_nothing_is_lent() {
 
 #[test]
 fn root_of_later_view_waits_one_lease_without_reports() {
-    let (mut history, mut pseudo_debtors) = (History::new(id("a", 1)), PseudoDebtors::new());
+    let (mut history, mut pseudo_debtors) = (History::new(id("a", 1)), PseudoDebtors::default());
     history.adopt(view(7, &[("a", 1)]));
     let key = key(&["a"]);
     assert_eq!(
@@ -106,7 +106,7 @@ fn root_of_later_view_waits_one_lease_without_reports() {
 
 #[test]
 fn resource_without_ledger_is_immediately_free_at_new_member() {
-    let mut pseudo_debtors = PseudoDebtors::new();
+    let mut pseudo_debtors = PseudoDebtors::default();
     let mut a = founder(&mut pseudo_debtors);
     let mut b = History::new(id("b", 2));
     let joined = view(2, &[("a", 1), ("b", 2)]);
@@ -158,7 +158,7 @@ fn resource_without_ledger_is_immediately_free_at_new_member() {
 
 #[test]
 fn only_resources_of_dead_root_are_unknown() {
-    let mut pseudo_debtors = PseudoDebtors::new();
+    let mut pseudo_debtors = PseudoDebtors::default();
     let mut a = founder(&mut pseudo_debtors);
     a.adopt(view(2, &[("a", 1), ("b", 2)]));
     a.activate(
@@ -193,7 +193,7 @@ fn only_resources_of_dead_root_are_unknown() {
 
 #[test]
 fn previous_roots_report_is_ignored_after_its_successor_dies() {
-    let mut pseudo_debtors = PseudoDebtors::new();
+    let mut pseudo_debtors = PseudoDebtors::default();
     let mut a = founder(&mut pseudo_debtors);
     let moved = key(&["a", "b"]);
     a.adopt(view(2, &[("a", 1), ("b", 2)]));
@@ -229,7 +229,7 @@ fn previous_roots_report_is_ignored_after_its_successor_dies() {
 
 #[test]
 fn resource_that_returns_from_departed_member_is_unknown() {
-    let mut pseudo_debtors = PseudoDebtors::new();
+    let mut pseudo_debtors = PseudoDebtors::default();
     let mut a = founder(&mut pseudo_debtors);
     let moved = key(&["a", "b"]);
     a.adopt(view(2, &[("a", 1), ("b", 2)]));
@@ -252,7 +252,7 @@ fn resource_that_returns_from_departed_member_is_unknown() {
 
 #[test]
 fn active_member_stays_active_across_skipped_views() {
-    let mut pseudo_debtors = PseudoDebtors::new();
+    let mut pseudo_debtors = PseudoDebtors::default();
     let mut a = founder(&mut pseudo_debtors);
     let kept = (0..).map(|n: u32| ResourceKey::new(n.to_string().as_bytes()).unwrap());
     let two = view(5, &[("a", 1), ("b", 2)]);
@@ -280,7 +280,7 @@ fn unopened(views: &[&Arc<View>]) -> Vec<ReportedPast> {
 
 #[test]
 fn members_that_join_before_founder_is_active_do_not_wait() {
-    let mut pseudo_debtors = PseudoDebtors::new();
+    let mut pseudo_debtors = PseudoDebtors::default();
     let views = [
         view(1, &[("a", 1)]),
         view(2, &[("a", 1), ("b", 2)]),
@@ -309,7 +309,7 @@ fn members_that_join_before_founder_is_active_do_not_wait() {
 
 #[test]
 fn departed_member_of_young_cluster_may_have_lent_credit() {
-    let mut pseudo_debtors = PseudoDebtors::new();
+    let mut pseudo_debtors = PseudoDebtors::default();
     let views = [view(1, &[("a", 1)]), view(2, &[("a", 1), ("b", 2)])];
     let mut c = History::new(id("c", 3));
     c.adopt(view(3, &[("a", 1), ("c", 3)]));
@@ -337,7 +337,7 @@ fn departed_member_of_young_cluster_may_have_lent_credit() {
 /// precedes the cluster's first epoch.
 #[test]
 fn view_older_than_its_cluster_does_not_count_as_young() {
-    let mut pseudo_debtors = PseudoDebtors::new();
+    let mut pseudo_debtors = PseudoDebtors::default();
     let view = View::new(5, L, vec![member("a", 1)]).unwrap();
     let mut history = History::new(id("a", 1));
     history.adopt(Arc::new(view.founded_in(9)));
@@ -353,7 +353,7 @@ fn view_older_than_its_cluster_does_not_count_as_young() {
 
 #[test]
 fn rootless_view_does_not_cover_resources_of_departed_member() {
-    let mut pseudo_debtors = PseudoDebtors::new();
+    let mut pseudo_debtors = PseudoDebtors::default();
     let leaving = |name, reg| Member {
         state: MemberState::Leaving,
         ..member(name, reg)

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use rm_core::driver::Driver;
 use rm_core::id::{Boot, Incarnation, NodeId, PeerId};
-use rm_core::lease::{ClockCheck, JumpWatch, LeaseTerms};
+use rm_core::lease::LeaseTerms;
 use rm_core::runtime::{Domain, Host as _};
+use rm_core::testing::clock_jumps::{ClockCheck, JumpWatch};
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
 use rm_protocol::cluster::{Adopted, Borrowers, Frozen, Lender, Route, SavedLedgers};
