@@ -184,7 +184,7 @@ impl Lender {
             me,
             domain: domain.downgrade(),
             history,
-            pseudo_debtors: PseudoDebtors::new(),
+            pseudo_debtors: PseudoDebtors::default(),
             reporting: Reporting::default(),
             copies: BTreeMap::new(),
             pending: None,
@@ -336,8 +336,7 @@ impl Lender {
         match self.reporting.on_report(now, from, report) {
             Arrival::Unexpected => return None,
             Arrival::Unsupported => {
-                let mut members = self.view()?.members().iter();
-                let member = members.find(|member| member.id() == from)?;
+                let member = self.view()?.member(from)?;
                 let member = &*String::from_utf8_lossy(&member.name);
                 tracing::error!(
                     target: "rm_core::cluster::lender",
@@ -374,8 +373,7 @@ impl Lender {
     }
 
     fn store_copy(&mut self, now: Time, reported: ReportedLedger) {
-        let is_mine = (self.view())
-            .is_some_and(|view| view.root_id(reported.type_id, &reported.key) == Some(self.me));
+        let is_mine = self.history.is_mine(reported.type_id, &reported.key);
         if !is_mine || reported.remaining.len() != reported.book.loans.len() {
             return;
         }
@@ -477,10 +475,7 @@ impl Lender {
     #[must_use]
     pub fn is_granting(&self, now: Time) -> bool {
         // A rolling restart waits for this result before it moves more resources.
-        let is_joining = self
-            .pending
-            .as_ref()
-            .is_some_and(|pending| pending.is_first);
+        let is_joining = matches!(&self.pending, Some(pending) if pending.is_first);
         !self.is_over && !is_joining && now < self.good_until && self.history.has_recovered(now)
     }
 

@@ -53,7 +53,7 @@ impl ReportPart {
 }
 
 /// The state of the report that is being sent to one member.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct UnsentReports {
     parts: Vec<ReportPart>,
     /// The index of the report's first unacknowledged part.
@@ -128,11 +128,7 @@ impl Reporting {
             self.incoming.insert(to, ReceivedReports::default());
             let outgoing = UnsentReports {
                 parts,
-                next: 0,
-                sent: 0,
-                is_flowing: false,
-                sent_at: None,
-                is_active: false,
+                ..UnsentReports::default()
             };
             self.outgoing.insert(to, outgoing);
         }
@@ -268,11 +264,8 @@ impl Reporting {
 
     /// Returns the members whose reports are still incomplete.
     pub(crate) fn missing(&self) -> impl Iterator<Item = RootId> + '_ {
-        let missing = self
-            .incoming
-            .iter()
-            .filter(|(_, incoming)| !incoming.is_complete);
-        missing.map(|(&id, _)| id)
+        let reports = self.incoming.iter();
+        reports.filter_map(|(&id, incoming)| (!incoming.is_complete).then_some(id))
     }
 
     /// Returns the view history that each other member reported.
@@ -333,10 +326,8 @@ impl Reporting {
 impl UnsentReports {
     fn next_send_time(&self, retry_interval: Duration) -> Option<Time> {
         let is_done = self.next == self.parts.len();
-        let due = self
-            .sent_at
-            .map_or(Time::ZERO, |sent_at| sent_at.after(retry_interval));
-        (!is_done || !self.is_active).then_some(due)
+        let retry_at = self.sent_at.map(|sent_at| sent_at.after(retry_interval));
+        (!is_done || !self.is_active).then_some(retry_at.unwrap_or(Time::ZERO))
     }
 }
 
@@ -393,11 +384,8 @@ pub(crate) fn parts(
         let last = parts.last_mut().expect("there is a first part");
         last.ledgers.end = index + 1;
     }
-    parts
-        .last_mut()
-        .expect("there is a first part")
-        .report
-        .is_last = true;
+    let last = parts.last_mut().expect("there is a first part");
+    last.report.is_last = true;
     parts
 }
 

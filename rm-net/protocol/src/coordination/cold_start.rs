@@ -17,7 +17,7 @@ use core::time::Duration;
 
 use rm_core::lease::LeaseTerms;
 use rm_core::time::Time;
-use rm_core::view::{Member, MemberState};
+use rm_core::view::{Member, MemberState, View};
 
 use super::{Coordination, EPOCH_MARGIN};
 
@@ -85,7 +85,7 @@ impl Coordination {
     /// it is alive. As a member, the node would later evict them without skipping epochs.
     pub(super) fn may_all_be_restored(&self, members: &[Member]) -> bool {
         let is_alive = |it: &Member| (self.liveness.entry(it.reg)).is_some_and(|it| it.has_changed);
-        let has_promises = (self.stored.as_ref()).is_some_and(|it| it.value.has_promises());
+        let has_promises = self.stored_view().is_some_and(View::has_promises);
         self.cold_start != ColdStart::Immediate
             && !has_promises
             && !self.is_member()

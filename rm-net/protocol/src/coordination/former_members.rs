@@ -91,8 +91,7 @@ impl Coordination {
             return false;
         };
         // Members that did not notice a restore run on this store, and the reset must stop them.
-        let is_of_this_store = self.stored.as_ref().is_some_and(|stored| {
-            let stored = &stored.value;
+        let is_of_this_store = self.stored_view().is_some_and(|stored| {
             let is_stored = view.epoch() == stored.epoch() && view.members() == stored.members();
             seen.is_of_same_service(stored) && (is_stored || view.epoch() < stored.epoch())
         });

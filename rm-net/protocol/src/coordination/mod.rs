@@ -77,7 +77,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use rm_core::lease::{GUARD, LeaseTerms};
 use rm_core::time::Time;
-use rm_core::view::View;
+use rm_core::view::{Member, View};
 
 pub use self::confirmation::CONFIRMATION_LIMIT;
 pub use self::lease_change::{LeaseChange, LeaseChangeRefusal};
@@ -269,12 +269,7 @@ impl Coordination {
     /// registration are invalid.
     #[must_use]
     pub fn reg(&self) -> Option<u64> {
-        match self.phase {
-            MembershipPhase::In(life) => Some(life.reg),
-            MembershipPhase::Out { .. } | MembershipPhase::Registering | MembershipPhase::Left => {
-                None
-            }
-        }
+        Some(self.registration()?.reg)
     }
 
     /// Returns the view with the highest epoch seen so far.
@@ -307,8 +302,7 @@ impl Coordination {
     /// any. That member must leave the view before this node can join.
     #[must_use]
     pub fn waits_for(&self) -> Option<u64> {
-        let stored = self.stored.as_ref().filter(|_| !self.recovery.needs_reset);
-        let view = &stored?.value;
+        let view = self.stored_view().filter(|_| !self.recovery.needs_reset)?;
         let holder = view.members().iter().find(|it| it.name == self.name)?;
         (self.reg() != Some(holder.reg)).then_some(holder.reg)
     }
@@ -501,7 +495,7 @@ impl Coordination {
     /// epoch starts within about one second.
     pub fn request_epoch(&mut self, now: Time) {
         self.check_deadlines(now);
-        self.proposing.after = self.stored.as_ref().map(|stored| stored.value.epoch());
+        self.proposing.after = self.stored_view().map(View::epoch);
     }
 
     /// Advances the time to `now`. A gap of more than half the membership lease means that this
@@ -539,6 +533,24 @@ impl Coordination {
 
     const fn is_member(&self) -> bool {
         matches!(self.phase, MembershipPhase::In(life) if life.is_member)
+    }
+
+    /// Returns this node's current registration, if it has one.
+    const fn registration(&self) -> Option<&Registration> {
+        let MembershipPhase::In(life) = &self.phase else {
+            return None;
+        };
+        Some(life)
+    }
+
+    /// Returns the coordinator's view, which this node may not have accepted.
+    fn stored_view(&self) -> Option<&View> {
+        self.stored.as_ref().map(|stored| &stored.value)
+    }
+
+    /// Returns the members of the coordinator's view, or none if it has no view.
+    fn stored_members(&self) -> &[Member] {
+        self.stored_view().map_or(&[], View::members)
     }
 
     fn may_be_member(&self) -> bool {

@@ -17,7 +17,7 @@ use rm_core::view::{MEMBERS_MAX, Member, Origin, View};
 
 use super::liveness::LastHeartbeat;
 use super::store::{Change, Compare, Key, RecordState, Transaction};
-use super::{Command, Coordination, EPOCH_EVERY, MembershipPhase};
+use super::{Command, Coordination, EPOCH_EVERY};
 
 /// Maximum number of comparisons in one transaction, which is etcd's limit.
 pub(super) const COMPARES_MAX: usize = 128;
@@ -39,10 +39,8 @@ impl Coordination {
         }
 
         self.check_seal(now);
-        let Some(plan) = self
-            .plan(now)
-            .filter(|plan| self.may_propose(&plan.members))
-        else {
+        let plan = self.plan(now);
+        let Some(plan) = plan.filter(|plan| self.may_propose(&plan.members)) else {
             self.proposing.due_since = None;
             self.cold_start.interrupt();
             return None;
@@ -72,19 +70,15 @@ impl Coordination {
 
         let transaction = self.transaction(plan, first_epoch)?;
         self.proposing.is_in_flight = true;
-        self.promises.replacing = self
-            .view()
-            .filter(|view| view.has_promises())
-            .map(View::epoch);
+        let promised_view = self.view().filter(|view| view.has_promises());
+        self.promises.replacing = promised_view.map(View::epoch);
         Some(Command::Propose(transaction))
     }
 
     /// Returns the next time at which a member becomes evictable, unless a heartbeat arrives first.
     pub(super) fn next_silence(&self) -> Option<Time> {
         let wait = self.wait();
-        let stored = self.stored.as_ref()?;
-        let members = stored.value.members().iter();
-        let ends = members.filter_map(|member| {
+        let ends = self.stored_members().iter().filter_map(|member| {
             let since = self.liveness.unresponsive_since(member.reg)?;
             Some(since.after(wait).max(self.promised_until(member.reg)))
         });
@@ -100,22 +94,16 @@ impl Coordination {
     /// Only then is the absence of other nodes' heartbeats meaningful.
     pub(super) fn is_in_contact(&self, now: Time) -> bool {
         let recently = self.record.lease.member_length() / 2;
-        match self.phase {
-            MembershipPhase::In(membership) => {
-                let has_left = self.is_known_to_leave(membership.reg);
-                let is_good = membership.good_until.is_some_and(|until| now < until);
-                has_left || (is_good && now.since(membership.answered) <= recently)
-            }
-            MembershipPhase::Out { .. } | MembershipPhase::Registering | MembershipPhase::Left => {
-                false
-            }
-        }
+        self.registration().is_some_and(|membership| {
+            let has_left = self.is_known_to_leave(membership.reg);
+            let is_good = membership.good_until.is_some_and(|until| now < until);
+            has_left || (is_good && now.since(membership.answered) <= recently)
+        })
     }
 
     /// Returns the next view if it differs from the stored view or a new epoch is needed.
     fn plan(&self, now: Time) -> Option<ViewChange> {
-        let view = self.stored.as_ref().map(|stored| &stored.value);
-        let current = view.map_or(&[][..], View::members);
+        let current = self.stored_members();
 
         // Evict only the members that have certainly stopped lending. Otherwise a resource could
         // have two roots.
@@ -154,7 +142,7 @@ impl Coordination {
         // A new view is due for any of four reasons. First, its members differ.
         let differs = members.len() > remaining.len() || remaining != current;
         // This node has asked for a new epoch, for example because its tokens are running out.
-        let epoch = view.map(View::epoch);
+        let epoch = self.stored_view().map(View::epoch);
         let is_wanted = epoch.is_some() && self.proposing.after >= epoch;
         // The current epoch could repeat the fencing tokens of an earlier service.
         let is_too_low = epoch.is_some_and(|epoch| epoch <= self.recovery.epoch_floor);
@@ -168,9 +156,8 @@ impl Coordination {
     /// Returns `true` if member `reg` can be evicted safely, because it no longer considers its
     /// membership valid.
     fn is_evictable(&self, reg: u64, now: Time) -> bool {
-        let has_left = |entry: &LastHeartbeat| entry.record.state == RecordState::Left;
         self.dead.contains(&reg)
-            || self.liveness.entry(reg).is_some_and(has_left)
+            || self.is_known_to_leave(reg)
             || (self.reg() != Some(reg)
                 && self.liveness.is_unresponsive(reg, now, self.wait())
                 && now >= self.promised_until(reg))
@@ -179,10 +166,7 @@ impl Coordination {
     /// Returns the registrations that may be added to `members` unless they are on probation. If a
     /// name has several registrations, only the latest qualifies.
     pub(super) fn candidates(&self, now: Time, members: &[Member]) -> Vec<(u64, &LastHeartbeat)> {
-        let mut names: BTreeSet<&[u8]> = members
-            .iter()
-            .map(|member| member.name.as_slice())
-            .collect();
+        let mut names: BTreeSet<_> = members.iter().map(|member| &member.name).collect();
         let regs: BTreeSet<u64> = members.iter().map(|member| member.reg).collect();
         let may_join = |(reg, entry): &(u64, &LastHeartbeat)| {
             entry.is_confirmed
@@ -204,10 +188,7 @@ impl Coordination {
     /// Returns the number of apparently live nodes that get to propose a view before this node
     /// does.
     fn rank(&self, now: Time) -> u32 {
-        let is_member = |reg: u64| {
-            let members = self.stored.as_ref().map(|stored| stored.value.members());
-            members.is_some_and(|members| members.iter().any(|member| member.reg == reg))
-        };
+        let is_member = |reg| self.stored_members().iter().any(|member| member.reg == reg);
         let Some(own) = self.reg() else {
             return 0;
         };
@@ -252,7 +233,7 @@ impl Coordination {
 
         // Fencing tokens start with the epoch, so it must exceed every epoch that may have been
         // used.
-        let stored = self.stored.as_ref().map(|stored| &stored.value);
+        let stored = self.stored_view();
         let next = stored.map_or(Some(first_epoch), |view| view.epoch().checked_add(1))?;
         let lost = self.lost_epoch(&plan.members, first_epoch);
         let epoch = next.max(self.recovery.epoch_floor.max(lost).checked_add(1)?);

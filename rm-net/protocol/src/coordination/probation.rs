@@ -50,10 +50,7 @@ impl Coordination {
     /// Returns the probations that currently keep nodes out of the view.
     #[must_use]
     pub fn probations(&self, now: Time) -> Vec<Probation> {
-        let Some(stored) = &self.stored else {
-            return Vec::new();
-        };
-        let members = stored.value.members();
+        let members = self.stored_members();
         let candidates = self.candidates(now, members).into_iter();
         candidates
             .filter_map(|(_, candidate)| self.probation(candidate, members))
@@ -92,7 +89,7 @@ impl Coordination {
         let earlier = counts.copied().max().unwrap_or(0);
 
         // A namesake in the stored view is about to be evicted, so no node has counted it yet.
-        let mut stored = self.stored.iter().flat_map(|view| view.value.members());
+        let mut stored = self.stored_members().iter();
         let is_failing = stored.any(|member| member.name == *name && !self.is_leaving(member));
         let failures = earlier.saturating_add(u32::from(is_failing));
 

@@ -60,10 +60,8 @@ impl Coordination {
     /// coordinator is unreachable.
     #[must_use]
     pub fn request_promises(&mut self, now: Time) -> Vec<(RootId, PromiseMessage)> {
-        let due = self
-            .unsealed_view()
-            .filter(|_| now >= self.promises.request_at);
-        let Some((view, requester)) = due else {
+        let is_due = now >= self.promises.request_at;
+        let Some((view, requester)) = self.unsealed_view().filter(|_| is_due) else {
             return Vec::new();
         };
         let request = PromiseMessage {
@@ -138,7 +136,7 @@ impl Coordination {
         if self.recovery.needs_reset {
             return !self.may_reset(now);
         }
-        let mut members = self.stored.iter().flat_map(|it| it.value.members());
+        let mut members = self.stored_members().iter();
         !self.may_replace_view()
             && members.all(|it| self.liveness.is_unresponsive(it.reg, now, self.wait()))
     }
@@ -177,7 +175,7 @@ impl Coordination {
                 || self.is_known_to_leave(member.reg)
                 || self.promises.last_membership == Some(member.id())
         };
-        let mut members = self.stored.iter().flat_map(|it| it.value.members());
+        let mut members = self.stored_members().iter();
         if members.any(has_stopped) || (self.stored.is_some() && self.confirmation.is_accepted()) {
             self.promises.knows_seal = true;
             self.promises.others_until = now.after(self.wait());
@@ -226,7 +224,7 @@ impl Coordination {
         if self.confirmation.is_accepted() {
             return true;
         }
-        let mut views = self.stored.iter().map(|it| &it.value).chain(self.view());
+        let mut views = self.stored_view().into_iter().chain(self.view());
         let may_have_promises = self.record.wants_promises || views.any(View::has_promises);
         !may_have_promises || now < self.promises.may_reset_until
     }

@@ -68,7 +68,7 @@ impl Coordination {
         let mut waiting = self.awaiting_contact(now).into_iter();
         let (_, own) = waiting.find(|(reg, _)| Some(*reg) == self.reg())?;
 
-        let members = self.stored.as_ref()?.value.members();
+        let members = self.stored_view()?.members();
         let probation = self.probation_of(&self.name, members);
         let expected = probation.map_or(Duration::ZERO, |probation| probation.length);
         let address = self.record.address.clone();

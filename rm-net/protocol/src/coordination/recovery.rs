@@ -30,7 +30,7 @@ use rm_core::time::Time;
 use rm_core::view::{Ancestors, Origin, View};
 
 use super::store::{Change, Compare, Key, Snapshot, Transaction};
-use super::{Command, Coordination, MembershipPhase};
+use super::{Command, Coordination};
 
 /// Safety margin that is added to an epoch read from a data directory.
 ///
@@ -123,14 +123,9 @@ impl Remembered {
         };
         let replaced = [remembered, stored.map(SeenView::of)];
 
-        let parents = replaced
-            .iter()
-            .flatten()
-            .filter_map(|seen| Some(seen.origin?.run));
-        let earlier = replaced
-            .iter()
-            .flatten()
-            .flat_map(|seen| seen.ancestors.runs());
+        let replaced = replaced.iter().flatten();
+        let parents = replaced.clone().filter_map(|seen| Some(seen.origin?.run));
+        let earlier = replaced.flat_map(|seen| seen.ancestors.runs());
         parents.chain(earlier.copied()).collect()
     }
 
@@ -238,7 +233,7 @@ impl Coordination {
     /// the coordinator lost data.
     #[must_use]
     pub fn reset_wait(&self) -> Option<Duration> {
-        let view = &self.stored.as_ref()?.value;
+        let view = self.stored_view()?;
         let former = former_lease(view)?;
         let membership = LeaseTerms::new(former).map_or(former, |it| it.member_length());
         // Subtract one current lease, because new members wait that long anyway before they grant
@@ -271,7 +266,7 @@ impl Coordination {
             // After losing data, the coordinator may reuse the registration numbers of dead
             // processes for other processes.
             self.dead.clear();
-            if matches!(self.phase, MembershipPhase::In(life) if life.is_member) {
+            if self.is_member() {
                 self.fall_out(now);
             }
         }
@@ -304,7 +299,7 @@ impl Coordination {
         self.proposing.not_before = now.after(self.retry());
 
         let remembered = self.recovery.remembered?;
-        let stored = self.stored.as_ref().map(|stored| &stored.value);
+        let stored = self.stored_view();
         let known = if self.recovery.is_from_disk {
             remembered.epoch_bound(first_epoch)
         } else {
@@ -325,7 +320,7 @@ impl Coordination {
 
         // Delete the records in the same transaction, so that no replaced member rejoins with its
         // old registration and ledgers.
-        let members = stored.map_or(&[][..], View::members).iter();
+        let members = self.stored_members().iter();
         let records = members.filter_map(|member| self.liveness.entry(member.reg));
         let deletions = records.map(|entry| Change::Delete(entry.key.clone()));
         let put = Change::PutView(view.with_origin(Some(origin)));

@@ -15,7 +15,7 @@
 //!   lease that outlasts the creditor's own lease.
 //! * Only [`on_tick`](CreditorSession::on_tick) reclaims credit because of a timeout. Credit is
 //!   therefore never reclaimed unnecessarily if the driver reads its sockets before it runs timers
-//!   (see [`JumpWatch`](super::JumpWatch)).
+//!   after a pause.
 //! * Credit never arrives before the lease that covers it, and a lease is never extended before the
 //!   revocations that were queued earlier have arrived.
 //! * Nothing is lent over a new connection until the debtor has proved that it receives packets. A
@@ -26,8 +26,7 @@
 
 use core::time::Duration;
 
-use rm_core::credit::Opaque;
-use rm_core::id::{Boot, Incarnation, NodeId};
+use rm_core::id::{Boot, Incarnation};
 use rm_core::item::Item;
 use rm_core::lease::{BadLease, CreditorLease, LeaseTerms};
 use rm_core::message::Message;
@@ -118,7 +117,7 @@ pub struct CreditorSession {
     heard: Option<u64>,
     /// The last time at which the debtor proved that it receives packets.
     proof: Option<Time>,
-    link: SessionLink,
+    pub(super) link: SessionLink,
     termination: Option<TerminationReason>,
     idle: IdleGrant,
 }
@@ -157,10 +156,7 @@ impl CreditorSession {
         let terms = config.terms.at_most(wanted);
 
         Self {
-            party: Incarnation {
-                node: NodeId::of_name(&hello.name),
-                boot: hello.boot,
-            },
+            party: hello.incarnation(),
             hello: Box::new(hello.clone()),
             terms,
             claimed: config.claimed.max(config.terms.length()),
@@ -249,6 +245,7 @@ impl CreditorSession {
             return;
         }
 
+        let unexpected = |packet| Err(Misbehaviour::Unexpected { packet });
         let outcome = match body {
             Body::Bye { reason, is_final } => {
                 self.terminate(TerminationReason::Bye { reason, is_final }, None, fx);
@@ -259,7 +256,9 @@ impl CreditorSession {
                 Ok(())
             }
             Body::Data { ack, first, items } => {
-                let claims = items.iter().any(|item| is_claim(&item.message));
+                // A claim renews the lease, because the claimed loan may outlast that lease.
+                let is_claim = |item: &Item| matches!(item.message, Message::Claim(_));
+                let claims = items.iter().any(is_claim);
                 let heard = self.link.on_data(now, Data { ack, first, items }, fx);
                 heard.map(|is_proof| {
                     if claims {
@@ -270,13 +269,11 @@ impl CreditorSession {
                     }
                 })
             }
-            Body::Gone { .. } => Err(Misbehaviour::Unexpected { packet: "Gone" }),
-            Body::Hello(_) => Err(Misbehaviour::Unexpected { packet: "Hello" }),
+            Body::Gone { .. } => unexpected("Gone"),
+            Body::Hello(_) => unexpected("Hello"),
             driver_packet!() => Ok(()),
-            Body::ReportAck { .. } => Err(Misbehaviour::Unexpected {
-                packet: "ReportAck",
-            }),
-            Body::Refuse { .. } => Err(Misbehaviour::Unexpected { packet: "Refuse" }),
+            Body::ReportAck { .. } => unexpected("ReportAck"),
+            Body::Refuse { .. } => unexpected("Refuse"),
             Body::Renew { sent, heard } | Body::RenewIdle { sent, heard } => {
                 self.idle.is_requested = matches!(body, Body::RenewIdle { .. });
                 self.idle.until = None;
@@ -289,8 +286,8 @@ impl CreditorSession {
                 }
                 Ok(())
             }
-            Body::RenewAck { .. } => Err(Misbehaviour::Unexpected { packet: "RenewAck" }),
-            Body::Welcome(_) => Err(Misbehaviour::Unexpected { packet: "Welcome" }),
+            Body::RenewAck { .. } => unexpected("RenewAck"),
+            Body::Welcome(_) => unexpected("Welcome"),
         };
 
         // The debtor may still be using its credit, so a violation does not end the lease.
@@ -362,8 +359,7 @@ impl CreditorSession {
 
     /// Records the current end of the lease, unless an older revocation is still pending.
     fn note_revocation_deadline(&mut self) {
-        let outgoing = self.link.outgoing();
-        let acknowledged = outgoing.last_sent() - outgoing.in_flight() as u64;
+        let (acknowledged, _) = self.link.outgoing().progress();
         if self.revocations.held == 0 && self.revocations.last_queued <= acknowledged {
             self.revocations.deadline = self.deadline();
         }
@@ -554,7 +550,7 @@ impl CreditorSession {
     /// check its own cluster membership separately.
     #[must_use]
     pub fn may_lend(&self, now: Time) -> bool {
-        let silence: Duration = self.silence();
+        let silence = self.silence();
         self.link.is_open() && self.proof.is_some_and(|at| now < at.after(silence))
     }
 
@@ -637,12 +633,6 @@ impl CreditorSession {
             fx.push(SessionEffect::Void(why));
         }
     }
-}
-
-/// Returns `true` if `message` claims credit that another root lent. A claim counts as a lease
-/// renewal, because the claimed loan may expire later than the session's lease.
-const fn is_claim(message: &Message<Opaque>) -> bool {
-    matches!(message, Message::Claim(_))
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ pub struct DebtorConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DebtorSession {
     state: DebtorState,
-    link: SessionLink,
+    pub(super) link: SessionLink,
     /// Whether this node lends the borrowed credit to debtors of its own.
     is_relay: bool,
     /// The time at which the last packet arrived.
@@ -251,10 +251,7 @@ impl DebtorSession {
             }
 
             self.link.on_tick(now, live.silence(), fx);
-            if self
-                .resuming()
-                .is_some_and(|resuming| now >= resuming.until)
-            {
+            if live.resuming.is_some_and(|resuming| now >= resuming.until) {
                 self.disconnect(EndReason::Unanswered, fx);
             }
         }
@@ -338,8 +335,7 @@ impl DebtorSession {
 
         match &mut self.state {
             DebtorState::Connecting { hello, said, .. } => {
-                let first = !*said;
-                *said = true;
+                let first = !core::mem::replace(said, true);
                 if let Some(early) = hello.options.early.as_mut().filter(|_| first) {
                     early.sent = now.as_nanos();
                 }
@@ -408,20 +404,14 @@ impl DebtorSession {
     /// check.
     #[must_use]
     pub fn is_valid(&self, now: Time) -> bool {
-        match &self.state {
-            DebtorState::Live(live) => live.lease.is_valid(now),
-            DebtorState::Connecting { .. } | DebtorState::Terminated(_) => false,
-        }
+        self.live().is_some_and(|live| live.lease.is_valid(now))
     }
 
     /// Returns the time until which borrowed credit may be used, or `None` if there is no valid
     /// lease.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
-        match &self.state {
-            DebtorState::Live(live) => live.lease.deadline(),
-            DebtorState::Connecting { .. } | DebtorState::Terminated(_) => None,
-        }
+        self.live()?.lease.deadline()
     }
 
     /// Returns the reason why the session was terminated, or `None` if it has not been terminated.
@@ -439,12 +429,9 @@ impl DebtorSession {
     /// restarted and then needs the claims again.
     #[must_use]
     pub fn has_unsent_claims(&self) -> bool {
-        match &self.state {
-            DebtorState::Live(live) => {
-                live.resuming.is_some() || live.claims.is_some_and(|claims| !claims.is_said)
-            }
-            _ => false,
-        }
+        self.live().is_some_and(|live| {
+            live.resuming.is_some() || live.claims.is_some_and(|claims| !claims.is_said)
+        })
     }
 
     /// Returns `true` if the session can be resumed on another connection, either now or after the
@@ -593,13 +580,18 @@ impl DebtorSession {
     }
 
     /// Returns `true` if a renewal can be sent.
-    const fn renews(&self) -> bool {
+    fn renews(&self) -> bool {
         self.link.is_open() && self.resuming().is_none()
     }
 
-    const fn resuming(&self) -> Option<Resuming> {
+    fn resuming(&self) -> Option<Resuming> {
+        self.live()?.resuming
+    }
+
+    /// Returns the state of the session if it is established and not terminated.
+    const fn live(&self) -> Option<&Live> {
         match &self.state {
-            DebtorState::Live(live) => live.resuming,
+            DebtorState::Live(live) => Some(live),
             DebtorState::Connecting { .. } | DebtorState::Terminated(_) => None,
         }
     }

@@ -243,6 +243,13 @@ pub struct Refusal {
     pub text: String,
 }
 
+impl Refusal {
+    pub(super) fn new(code: RefuseCode, text: impl Into<String>) -> Self {
+        let text = text.into();
+        Self { code, text }
+    }
+}
+
 /// A violation of the session protocol, which never occurs with a correct peer. The offending
 /// packet is otherwise ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]

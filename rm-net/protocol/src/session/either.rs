@@ -5,6 +5,7 @@ use core::time::Duration;
 use rm_core::item::Item;
 use rm_core::time::Time;
 
+use super::link::SessionLink;
 use super::packet::{Body, Hello};
 use super::{
     CannotResume, CreditorSession, DebtorSession, EndReason, Membership, Queued, SessionEffects,
@@ -59,7 +60,7 @@ impl Session {
     /// Returns the duration of the last ordinary lease that was granted. A relay grants less than
     /// the session's terms allow.
     #[must_use]
-    pub const fn granted_lease(&self) -> Option<Duration> {
+    pub fn granted_lease(&self) -> Option<Duration> {
         match self {
             Self::Creditor(session) => session.granted,
             Self::Debtor(session) => session.granted(),
@@ -69,38 +70,25 @@ impl Session {
     /// Returns the numbers of the last acknowledged message and of the last queued one.
     #[must_use]
     pub fn progress(&self) -> (u64, u64) {
-        match self {
-            Self::Creditor(session) => session.progress(),
-            Self::Debtor(session) => session.progress(),
-        }
+        self.link().outgoing().progress()
     }
 
     /// Returns the number of sent messages that the peer has not acknowledged.
     #[must_use]
     pub const fn in_flight(&self) -> usize {
-        match self {
-            Self::Creditor(session) => session.in_flight(),
-            Self::Debtor(session) => session.in_flight(),
-        }
+        self.link().outgoing().in_flight()
     }
 
     /// Returns `true` if the peer may not have received all queued messages.
     #[must_use]
     pub fn has_unacknowledged(&self) -> bool {
-        let has_unsent = match self {
-            Self::Creditor(session) => session.has_unsent(),
-            Self::Debtor(session) => session.has_unsent(),
-        };
-        has_unsent || self.in_flight() > 0
+        !self.link().is_drained()
     }
 
     /// Returns `true` if the send queue has capacity for many more messages.
     #[must_use]
     pub fn has_room(&self) -> bool {
-        match self {
-            Self::Creditor(session) => session.has_room(),
-            Self::Debtor(session) => session.has_room(),
-        }
+        self.link().outgoing().has_room()
     }
 
     /// Returns `true` if this is a creditor that has yet to answer a lease renewal.
@@ -200,19 +188,13 @@ impl Session {
     /// Returns `true` if the connection is still needed, even if only to send the final packets.
     #[must_use]
     pub const fn is_connected(&self) -> bool {
-        match self {
-            Self::Creditor(session) => session.is_connected(),
-            Self::Debtor(session) => session.is_connected(),
-        }
+        self.link().is_needed()
     }
 
     /// Returns `true` if packets flow in both directions.
     #[must_use]
     pub const fn is_open(&self) -> bool {
-        match self {
-            Self::Creditor(session) => session.is_open(),
-            Self::Debtor(session) => session.is_open(),
-        }
+        self.link().is_open()
     }
 
     /// Returns `true` if the session can continue, on this connection or on a new one.
@@ -253,6 +235,13 @@ impl Session {
         match self {
             Self::Creditor(session) => session.termination_reason().is_some(),
             Self::Debtor(session) => session.termination_reason().is_some(),
+        }
+    }
+
+    const fn link(&self) -> &SessionLink {
+        match self {
+            Self::Creditor(session) => &session.link,
+            Self::Debtor(session) => &session.link,
         }
     }
 }

@@ -91,13 +91,13 @@ pub(super) struct SessionLink {
 }
 
 impl SessionLink {
-    pub(super) const fn new(now: Time, side: SessionSide, window: Window) -> Self {
+    pub(super) fn new(now: Time, side: SessionSide, window: Window) -> Self {
         Self {
             side,
             phase: LinkPhase::Open,
             outgoing: Outgoing::new(window),
-            incoming: Incoming::NONE,
-            out_of_band: OutOfBand::EMPTY,
+            incoming: Incoming::default(),
+            out_of_band: OutOfBand::default(),
             acked: 0,
             unacknowledged: 0,
             unacknowledged_bytes: 0,
@@ -183,24 +183,18 @@ impl SessionLink {
         data: Data,
         fx: &mut SessionEffects,
     ) -> Result<bool, Misbehaviour> {
-        let Data {
-            ack,
-            first,
-            mut items,
-        } = data;
+        let mut items = data.items;
 
         let from_creditor = self.side == SessionSide::Debtor;
-        if items
-            .iter()
-            .any(|item| item.message.is_downward() != from_creditor)
-        {
+        let is_misdirected = |item: &Item| item.message.is_downward() != from_creditor;
+        if items.iter().any(is_misdirected) {
             return Err(Misbehaviour::WrongDirection);
         }
 
         // Work on a copy, so that an invalid acknowledgment leaves the state unchanged.
         let mut incoming = self.incoming.clone();
-        let known = incoming.count_in(first, items.len())?;
-        let acked = self.outgoing.on_ack(ack)?;
+        let known = incoming.count_in(data.first, items.len())?;
+        let acked = self.outgoing.on_ack(data.ack)?;
         self.incoming = incoming;
 
         let before = self.unacknowledged;
@@ -268,7 +262,7 @@ impl SessionLink {
     pub(super) fn on_connection(&mut self, now: Time) {
         if !self.is_over() {
             self.phase = LinkPhase::Open;
-            self.out_of_band = OutOfBand::EMPTY;
+            self.out_of_band = OutOfBand::default();
             self.acknowledge();
             self.last_received = now;
             // The peer counts as unresponsive until it proves otherwise on this connection.
@@ -378,32 +372,17 @@ macro_rules! link_accessors {
             self.link.is_needed()
         }
 
-        /// Returns `true` if the send queue is full. [`push`](Self::push) then fails unless
-        /// superseded messages can be dropped.
-        #[must_use]
-        pub fn is_full(&self) -> bool {
-            self.link.outgoing().is_full()
-        }
-
         /// Returns `true` if the send queue has capacity for many more messages.
         #[must_use]
         pub fn has_room(&self) -> bool {
             self.link.outgoing().has_room()
         }
 
-        /// Returns the number of unacknowledged items sent over the current connection.
-        #[must_use]
-        pub const fn in_flight(&self) -> usize {
-            self.link.outgoing().in_flight()
-        }
-
         /// Returns the number of items that the peer has acknowledged, and the number queued since
         /// the session began.
         #[must_use]
         pub fn progress(&self) -> (u64, u64) {
-            let outgoing = self.link.outgoing();
-            let acknowledged = outgoing.last_sent() - outgoing.in_flight() as u64;
-            (acknowledged, outgoing.last_kept())
+            self.link.outgoing().progress()
         }
 
         /// Returns `true` if a queued item has not been sent over the current connection.

@@ -96,8 +96,7 @@
 //!   unusable.
 //! * Call `on_tick` at `next_tick`. Ticks only mark work as due and `transmit` performs it, so a
 //!   blocked socket causes no work.
-//! * If a creditor's clock has jumped, read the sockets before calling `on_tick`
-//!   ([`JumpWatch`](rm_core::lease::JumpWatch)).
+//! * If a creditor's clock has jumped, read the sockets before calling `on_tick`.
 //! * Fill in the epoch and the timestamp of each outgoing packet, and adopt those of incoming
 //!   packets after [`check_stamp`]. The state machines see only the [`Body`](packet::Body).
 //! * On each use of a guard, call [`DebtorSession::is_valid`] or compare the clock with

@@ -256,6 +256,16 @@ pub struct Hello {
     pub options: HelloOptions,
 }
 
+impl Hello {
+    /// Returns the process incarnation of the debtor.
+    pub(super) fn incarnation(&self) -> Incarnation {
+        Incarnation {
+            node: NodeId::of_name(&self.name),
+            boot: self.boot,
+        }
+    }
+}
+
 /// The optional requests in a [`Hello`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(
@@ -347,10 +357,8 @@ impl Welcome {
     #[must_use]
     pub fn unsupported_release(&self) -> Option<Refusal> {
         let is_unsupported = self.version == WIRE_VERSION && !self.checks_capitals;
-        is_unsupported.then(|| Refusal {
-            code: RefuseCode::Version,
-            text: "it runs a release before 0.1.4: upgrade it to 0.1.6 first".into(),
-        })
+        let text = "it runs a release before 0.1.4: upgrade it to 0.1.6 first";
+        is_unsupported.then(|| Refusal::new(RefuseCode::Version, text))
     }
 }
 

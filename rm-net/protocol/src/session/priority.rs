@@ -21,7 +21,7 @@ use super::packet::Body;
 const OUT_OF_BAND_MAX: usize = 64;
 
 /// The out-of-band packets that wait for the current connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OutOfBand {
     pub(super) before_messages: VecDeque<Body>,
     pub(super) after_messages: VecDeque<Body>,
@@ -40,11 +40,6 @@ pub enum Queued {
 }
 
 impl OutOfBand {
-    pub(super) const EMPTY: Self = Self {
-        before_messages: VecDeque::new(),
-        after_messages: VecDeque::new(),
-    };
-
     pub(super) fn push(&mut self, body: Body) -> Queued {
         // A root renews no orphaned loan until it has the first part of every report.
         let queue = match &body {

@@ -134,8 +134,7 @@ impl ProxyLease {
     }
 
     fn keep_for(&mut self, received: Time, length: Duration) {
-        self.kept_until = self
-            .kept_until
-            .max(received.after(LeaseTerms::wait(length)));
+        let until = received.after(LeaseTerms::wait(length));
+        self.kept_until = self.kept_until.max(until);
     }
 }

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use rm_core::access::Identity;
-use rm_core::id::{BadName, Incarnation, NodeId, PeerId, Stamp};
+use rm_core::id::{BadName, Incarnation, PeerId, Stamp};
 use rm_core::time::Time;
 use rm_core::timestamp::HybridClock;
 
@@ -107,7 +107,7 @@ impl CreditorSessions {
 
         // Check the identity before replacing a session. Another identity could otherwise free
         // credit that is still in use.
-        let present = self.open.get(&incarnation(hello));
+        let present = self.open.get(&hello.incarnation());
         if let Some(present) = present.filter(|present| present.identity != *identity) {
             return Admission::Refused(another(&present.identity, identity));
         }
@@ -124,7 +124,7 @@ impl CreditorSessions {
             peer,
             identity: identity.clone(),
         };
-        if let Some(present) = self.open.get_mut(&incarnation(hello)) {
+        if let Some(present) = self.open.get_mut(&hello.incarnation()) {
             // A delayed hello must not end a newer session.
             if hello.session <= present.number {
                 return gone("a later connection needs a session with a higher number");
@@ -137,17 +137,14 @@ impl CreditorSessions {
         if let Err(refusal) = self.check_capacity(identity) {
             return Admission::Refused(refusal);
         }
-        self.open.insert(incarnation(hello), known);
+        self.open.insert(hello.incarnation(), known);
         *self.shares.entry(identity.clone()).or_default() += 1;
         Admission::New
     }
 
     /// Checks whether `identity` may open another session.
     fn check_capacity(&self, identity: &Identity) -> Result<(), Refusal> {
-        let limit = |text| Refusal {
-            code: RefuseCode::Limit,
-            text,
-        };
+        let limit = |text| Refusal::new(RefuseCode::Limit, text);
 
         if self.open.len() >= self.limit {
             return Err(limit(format!(
@@ -172,7 +169,7 @@ impl CreditorSessions {
     /// Returns the session that `hello` asks to resume, if it exists and belongs to `identity`.
     #[must_use]
     pub fn resumes(&self, hello: &Hello, identity: &Identity) -> Option<PeerId> {
-        let known = self.open.get(&incarnation(hello))?;
+        let known = self.open.get(&hello.incarnation())?;
         let is_same = hello.reg == self.reg && hello.session == known.number;
         (is_same && known.identity == *identity).then_some(known.peer)
     }
@@ -199,9 +196,8 @@ impl CreditorSessions {
         if !self.is_newest(incarnation, peer) {
             return;
         }
-        let identity = self.open.remove(&incarnation).map(|known| known.identity);
-        if let Some(identity) = identity
-            && let Entry::Occupied(mut share) = self.shares.entry(identity)
+        if let Some(known) = self.open.remove(&incarnation)
+            && let Entry::Occupied(mut share) = self.shares.entry(known.identity)
         {
             *share.get_mut() -= 1;
             if *share.get() == 0 {
@@ -237,13 +233,11 @@ pub fn check_stamp(
     ahead_max: Duration,
 ) -> Result<(), Refusal> {
     if clock.is_poisoned(now, stamp, ahead_max) {
-        return Err(Refusal {
-            code: RefuseCode::Stamp,
-            text: format!(
-                "the client's timestamp is more than {ahead_max:?} ahead of the server's: \
-                 synchronize the clocks of both hosts"
-            ),
-        });
+        let text = format!(
+            "the client's timestamp is more than {ahead_max:?} ahead of the server's: \
+             synchronize the clocks of both hosts"
+        );
+        return Err(Refusal::new(RefuseCode::Stamp, text));
     }
     Ok(())
 }
@@ -256,24 +250,19 @@ pub fn check_stamp(
 /// Returns the [`Refusal`] to send to the peer.
 pub fn check_version(hello: &Hello) -> Result<(), Refusal> {
     if hello.version != WIRE_VERSION {
-        return Err(Refusal {
-            code: RefuseCode::Version,
-            text: format!(
-                "the client uses wire protocol version {}, but this server uses version \
-                 {WIRE_VERSION}: upgrade the older one",
-                hello.version
-            ),
-        });
+        let text = format!(
+            "the client uses wire protocol version {}, but this server uses version \
+             {WIRE_VERSION}: upgrade the older one",
+            hello.version
+        );
+        return Err(Refusal::new(RefuseCode::Version, text));
     }
     Ok(())
 }
 
 /// Checks whether a hello is well formed.
 fn check_hello(hello: &Hello) -> Result<(), Refusal> {
-    let protocol = |text: &str| Refusal {
-        code: RefuseCode::Protocol,
-        text: text.to_owned(),
-    };
+    let protocol = |text: &str| Refusal::new(RefuseCode::Protocol, text);
     check_version(hello)?;
     BadName::check(&hello.name).map_err(|bad| protocol(&format!("invalid node name: {bad}")))?;
     if hello.session == 0 || hello.next_expected == 0 {
@@ -282,22 +271,13 @@ fn check_hello(hello: &Hello) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn incarnation(hello: &Hello) -> Incarnation {
-    Incarnation {
-        node: NodeId::of_name(&hello.name),
-        boot: hello.boot,
-    }
-}
-
 /// Returns the refusal for a process that reconnects with a different identity.
 fn another(present: &Identity, identity: &Identity) -> Refusal {
-    Refusal {
-        code: RefuseCode::Denied,
-        text: format!(
-            "this process has a session as {present} but is now connecting as {identity}: \
-             end that session first, or use the same certificate"
-        ),
-    }
+    let text = format!(
+        "this process has a session as {present} but is now connecting as {identity}: \
+         end that session first, or use the same certificate"
+    );
+    Refusal::new(RefuseCode::Denied, text)
 }
 
 fn gone(why: &str) -> Admission {

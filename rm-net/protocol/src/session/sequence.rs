@@ -85,33 +85,24 @@ pub struct WindowFull {
 
 impl Window {
     /// Returns half of this window, but at least one item and one byte.
-    const fn half(self) -> Self {
-        let (items, bytes) = (self.items / 2, self.bytes / 2);
+    fn half(self) -> Self {
         Self {
-            items: if items > 1 { items } else { 1 },
-            bytes: if bytes > 1 { bytes } else { 1 },
+            items: (self.items / 2).max(1),
+            bytes: (self.bytes / 2).max(1),
         }
     }
 
     /// Returns the component-wise minimum of two windows.
-    const fn min(self, other: Self) -> Self {
+    fn min(self, other: Self) -> Self {
         Self {
-            items: if self.items < other.items {
-                self.items
-            } else {
-                other.items
-            },
-            bytes: if self.bytes < other.bytes {
-                self.bytes
-            } else {
-                other.bytes
-            },
+            items: self.items.min(other.items),
+            bytes: self.bytes.min(other.bytes),
         }
     }
 
     /// Returns the backlog size at which superseded messages start to be dropped, for this send
     /// window.
-    const fn merge_from(self) -> Self {
+    fn merge_from(self) -> Self {
         let quarter = Self {
             items: self.items / 4,
             bytes: self.bytes / 4,
@@ -160,7 +151,7 @@ pub struct Outgoing {
 impl Outgoing {
     /// Creates an empty sequence.
     #[must_use]
-    pub const fn new(window: Window) -> Self {
+    pub fn new(window: Window) -> Self {
         Self {
             window,
             in_flight_max: window.half().min(IN_FLIGHT),
@@ -226,6 +217,11 @@ impl Outgoing {
         self.acked + self.kept.len() as u64
     }
 
+    /// Returns the number of items that the peer has acknowledged, and the number queued in total.
+    pub(super) fn progress(&self) -> (u64, u64) {
+        (self.acked, self.last_kept())
+    }
+
     /// Appends a message. If the backlog is large, superseded messages are dropped first.
     ///
     /// # Errors
@@ -284,9 +280,7 @@ impl Outgoing {
         self.sent_bytes += bytes;
         self.numbered = self.numbered.max(end);
 
-        let next_merge = self.next_merge();
-        self.merge_at.items = self.merge_at.items.min(next_merge.items);
-        self.merge_at.bytes = self.merge_at.bytes.min(next_merge.bytes);
+        self.merge_at = self.merge_at.min(self.next_merge());
         Some((first, items))
     }
 
@@ -495,32 +489,19 @@ pub struct Gap {
 }
 
 impl Incoming {
-    /// The initial state, in which nothing has been received.
-    pub(super) const NONE: Self = Self { received: 0 };
-
     /// Returns the sequence number up to which all items have been received.
     #[must_use]
     pub const fn received(&self) -> u64 {
         self.received
     }
 
-    /// Accepts items that are numbered consecutively from `first`. Returns the new ones in order.
+    /// Records the receipt of `count` items that are numbered consecutively from `first`. Returns
+    /// how many of them are duplicates.
     ///
     /// # Errors
     ///
     /// Returns [`Gap`] if earlier items are missing or `first` is 0. No item then counts as
     /// received.
-    pub fn on_items(
-        &mut self,
-        first: u64,
-        items: Vec<Item>,
-    ) -> Result<impl Iterator<Item = Item> + use<>, Gap> {
-        let known = self.count_in(first, items.len())?;
-        Ok(items.into_iter().skip(known))
-    }
-
-    /// Records `count` items as received, like [`on_items`](Self::on_items). Returns how many of
-    /// them are duplicates.
     pub(super) fn count_in(&mut self, first: u64, count: usize) -> Result<usize, Gap> {
         let expected = self.received.saturating_add(1);
         if count > 0 && (first == 0 || first > expected) {

@@ -59,12 +59,9 @@ pub fn check_ticket(hello: &Hello) -> Result<(), Refusal> {
     if hello.ticket.boot() == hello.boot {
         return Ok(());
     }
-    Err(Refusal {
-        code: RefuseCode::Denied,
-        text: "the ticket does not match the incarnation number in the hello: that number must be \
-         the hash of the ticket"
-            .into(),
-    })
+    let text = "the ticket does not match the incarnation number in the hello: that number must \
+                be the hash of the ticket";
+    Err(Refusal::new(RefuseCode::Denied, text))
 }
 
 #[cfg(test)]

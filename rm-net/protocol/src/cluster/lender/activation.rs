@@ -147,12 +147,8 @@ impl Lender {
             let lost = Vec::from_iter(self.history.lost_debtor());
             self.begin_wait(now, cause, lost, borrowers);
         }
-        self.begin_wait(
-            now,
-            WaitCause::Handover,
-            inherited,
-            self.inherited_borrowers(),
-        );
+        let awaited = self.inherited_borrowers();
+        self.begin_wait(now, WaitCause::Handover, inherited, awaited);
 
         let mut copies = self.copies.remove(&Some(self.me)).unwrap_or_default();
         copies.keep_newest();

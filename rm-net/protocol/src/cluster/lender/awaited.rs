@@ -35,14 +35,9 @@ impl Lender {
         self.prune_awaited(now);
         let entries = self.awaited_elsewhere.iter();
         let parties = entries.map(|(&process, entry)| {
-            let names = entry.names.clone().bounded();
-            (
-                process,
-                BorrowerEntry {
-                    names,
-                    ..entry.clone()
-                },
-            )
+            let mut entry = entry.clone();
+            entry.names = entry.names.bounded();
+            (process, entry)
         });
 
         (!self.awaited_elsewhere.is_empty()).then(|| KeptBorrowers {

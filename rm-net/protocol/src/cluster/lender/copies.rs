@@ -84,10 +84,8 @@ impl Copies {
     pub(super) fn push(&mut self, key: Key, mut copy: LedgerCopy) {
         let loans = take(&mut copy.ledger.loans).into_iter();
         let loans = loans.zip(take(&mut copy.until)).collect();
-        let (fence, last_loan) = (
-            take(&mut copy.ledger.fence),
-            take(&mut copy.ledger.last_loan),
-        );
+        let fence = take(&mut copy.ledger.fence);
+        let last_loan = take(&mut copy.ledger.last_loan);
 
         let mut neighbors = self.0.iter().rev().take(NEIGHBORS);
         let same = neighbors.find(|neighbor| *neighbor.rest == copy);

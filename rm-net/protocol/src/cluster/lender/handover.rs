@@ -80,12 +80,11 @@ impl Lender {
     /// Starts sending a report to each other member. A report includes the ledger copies of the
     /// resources for which the receiver is now the root.
     pub(super) fn report(&mut self, now: Time, domain: &Domain, view: &View) {
+        let doubted_types = Driver::of(domain).doubted_types().collect();
         let first = Report {
             epoch: view.epoch(),
             reg: self.me.reg,
-            past: self
-                .history
-                .reported(now, &Driver::of(domain).doubted_types().collect()),
+            past: self.history.reported(now, &doubted_types),
             renewals: Some(self.reported_renewals(now)),
             release: Release::CURRENT,
             has_limits: Some(Driver::of(domain).with_limits(|limits| limits.is_exchanging())),

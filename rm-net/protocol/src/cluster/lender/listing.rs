@@ -63,11 +63,9 @@ impl Lender {
         if self.view().is_some_and(|view| view.epoch() == epoch)
             && let Some(domain) = self.domain.upgrade()
         {
-            let debtors = self
-                .own_list
-                .lock()
-                .on_ack(Driver::of(&domain).host(), from, next);
-            Driver::of(&domain).flush(debtors);
+            let driver = Driver::of(&domain);
+            let debtors = self.own_list.lock().on_ack(driver.host(), from, next);
+            driver.flush(debtors);
         }
     }
 

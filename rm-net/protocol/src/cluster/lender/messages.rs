@@ -68,14 +68,10 @@ impl Lender {
             }
             MemberNote::Ping { epoch } => return (epoch == current).then_some(MemberNote::Pong),
             MemberNote::Pong => {
-                if self
-                    .detours
-                    .on_pong(now, from, self.reporting.retry_interval())
-                {
+                let interval = self.reporting.retry_interval();
+                if self.detours.on_pong(now, from, interval) {
                     self.reporting.resend(from);
-                    self.resend_list(from);
-                    self.closed.resend(from);
-                    self.with_limits(|limits| limits.resend(from));
+                    self.resend_updates(from);
                 }
             }
             MemberNote::Promise(_) => {}
@@ -87,13 +83,18 @@ impl Lender {
         Body::Report(Report::of_note(self.me.reg, note))
     }
 
+    /// Makes the log entries and announcements that `to` has not acknowledged due immediately.
+    fn resend_updates(&mut self, to: RootId) {
+        self.resend_list(to);
+        self.closed.resend(to);
+        self.with_limits(|limits| limits.resend(to));
+    }
+
     /// Handles a new connection to member `to`, for either a new or a resumed session. All messages
     /// that the member may have missed become due immediately.
     pub fn on_connected(&mut self, to: RootId) {
         self.reporting.on_connected(to);
-        self.resend_list(to);
-        self.closed.resend(to);
-        self.with_limits(|limits| limits.resend(to));
+        self.resend_updates(to);
         self.detours.on_response(to, Route::Direct);
     }
 
@@ -105,23 +106,18 @@ impl Lender {
             return Some(self.ack(epoch, part, self.lists.next_of(to)));
         }
 
+        let interval = self.reporting.retry_interval();
+
         // Changes to the borrower list follow the report, attached to a copy of its last part.
         let report = self.next_part(now, to).or_else(|| {
             let mut report = self.reporting.last_part(to)?;
-            let interval = self.reporting.retry_interval();
-            let changes = self
-                .own_list
-                .lock()
-                .log()?
-                .next_to_send(now, to, interval)?;
-            report.borrowers = Some(changes);
+            let mut list = self.own_list.lock();
+            report.borrowers = Some(list.log()?.next_to_send(now, to, interval)?);
             Some(report)
         });
 
         report.map(Body::Report).or_else(|| {
-            let closed = self
-                .closed
-                .next_to_send(now, to, self.reporting.retry_interval());
+            let closed = self.closed.next_to_send(now, to, interval);
             let note = closed.or_else(|| self.next_announcement(now, to))?;
             Some(self.wrap(note))
         })
@@ -135,10 +131,8 @@ impl Lender {
             return None;
         }
 
-        if self
-            .detours
-            .on_request(now, to, self.reporting.retry_interval())
-        {
+        let interval = self.reporting.retry_interval();
+        if self.detours.on_request(now, to, interval) {
             let epoch = self.view()?.epoch();
             return Some(self.wrap(MemberNote::Ping { epoch }));
         }

@@ -38,14 +38,11 @@ impl Lender {
         announcement: &Announcement,
     ) -> Option<MemberNote> {
         let domain = self.domain.upgrade()?;
-        let mut ack =
-            Driver::of(&domain).with_limits(|limits| limits.on_announcement(from, announcement))?;
-
-        let requests = announcement.requests.iter();
-        ack.verdicts = requests
-            .map(|request| Driver::of(&domain).on_close_request(request))
-            .collect();
-        Driver::of(&domain).run_due_limits();
+        let driver = Driver::of(&domain);
+        let mut ack = driver.with_limits(|limits| limits.on_announcement(from, announcement))?;
+        let verdict = |request| driver.on_close_request(request);
+        ack.verdicts = announcement.requests.iter().map(verdict).collect();
+        driver.run_due_limits();
         Some(MemberNote::LimitsAck(Box::new(ack)))
     }
 

@@ -107,20 +107,15 @@ impl DebtorSession {
 
     /// Returns the creditor's answer to the hello, if the session is established.
     #[must_use]
-    pub const fn welcome(&self) -> Option<&Welcome> {
-        let DebtorState::Live(live) = &self.state else {
-            return None;
-        };
-        Some(&live.welcome)
+    pub fn welcome(&self) -> Option<&Welcome> {
+        Some(&self.live()?.welcome)
     }
 
     /// Returns the state with which another process can continue the session. Returns `None` if the
     /// session cannot be resumed or has no ordinary lease.
     #[must_use]
     pub fn save(&self) -> Option<SavedSession> {
-        let DebtorState::Live(live) = &self.state else {
-            return None;
-        };
+        let live = self.live()?;
         let deadline = live.lease.deadline()?;
         (self.can_resume() && !self.is_idle()).then(|| SavedSession {
             hello: live.hello.clone(),
@@ -155,16 +150,13 @@ impl DebtorSession {
     pub(super) fn on_welcome(&mut self, now: Time, welcome: Welcome, fx: &mut SessionEffects) {
         let DebtorState::Connecting {
             hello,
-            said,
+            said: true,
             timeout,
             ..
         } = &self.state
         else {
             return self.end(unexpected("Welcome"), fx);
         };
-        if !said {
-            return self.end(unexpected("Welcome"), fx);
-        }
 
         if let Some(refusal) = welcome.unsupported_release() {
             return self.end(EndReason::Refused(refusal), fx);

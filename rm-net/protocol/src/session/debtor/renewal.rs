@@ -78,11 +78,8 @@ impl DebtorSession {
     }
 
     /// Returns the duration of the last ordinary lease that was granted, if there was one.
-    pub(in crate::session) const fn granted(&self) -> Option<Duration> {
-        match &self.state {
-            DebtorState::Live(live) => live.idle.ordinary_lease,
-            DebtorState::Connecting { .. } | DebtorState::Terminated(_) => None,
-        }
+    pub(in crate::session) fn granted(&self) -> Option<Duration> {
+        self.live()?.idle.ordinary_lease
     }
 
     /// Sends the next renewal without waiting for the renewal interval.

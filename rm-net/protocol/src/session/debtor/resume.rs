@@ -78,13 +78,10 @@ impl DebtorSession {
 
         // Identify the creditor first. Another creditor's sequence number could look like a gap,
         // which would terminate a session whose lease is still valid.
-        let is_same = (welcome.version, welcome.reg, welcome.boot, welcome.lease)
-            == (
-                WIRE_VERSION,
-                live.hello.reg,
-                live.welcome.boot,
-                live.terms.length(),
-            );
+        let is_same = welcome.version == WIRE_VERSION
+            && welcome.reg == live.hello.reg
+            && welcome.boot == live.welcome.boot
+            && welcome.lease == live.terms.length();
         if !is_same || live.resuming.is_none_or(|resuming| !resuming.said) {
             return self.end(EndReason::Misbehaved(Misbehaviour::WrongSession), fx);
         }

@@ -368,7 +368,7 @@ fn bye_is_last_packet_and_follows_queued_items() {
 fn bye_does_not_wait_for_acks_of_earlier_items() {
     let mut bench = Bench::live();
     let mut queued = 0;
-    while !bench.session.is_full() {
+    while !bench.session.link.outgoing().is_full() {
         queued += 1;
         bench.session.push(want(queued)).unwrap();
     }
@@ -481,7 +481,7 @@ fn a_full_window_refuses_further_items() {
     for n in 0..Window::default().items as u64 {
         bench.session.push(want(n)).unwrap();
     }
-    assert!(bench.session.is_full());
+    assert!(bench.session.link.outgoing().is_full());
     assert!(bench.session.push(want(0)).is_err());
     bench.sent(200);
     bench.packet(201, data(1, 1, &[]));

@@ -8,6 +8,18 @@ const ALL: Window = Window {
     bytes: usize::MAX,
 };
 
+impl Incoming {
+    /// Records `items` as received, and returns those that are not duplicates.
+    fn on_items(
+        &mut self,
+        first: u64,
+        items: Vec<Item>,
+    ) -> Result<impl Iterator<Item = Item> + use<>, Gap> {
+        let known = self.count_in(first, items.len())?;
+        Ok(items.into_iter().skip(known))
+    }
+}
+
 /// Queues `items`, drops the superseded ones, and returns the rest.
 fn merged(items: impl IntoIterator<Item = Item>) -> Vec<Item> {
     let mut outgoing = Outgoing::new(ALL);
