@@ -13,6 +13,12 @@
 //! Commands are never retried automatically. An operator who receives no answer should query the
 //! result (`show`, `members`).
 
+#![expect(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field and variant"
+)]
+
 use core::time::Duration;
 
 use crate::id::{ResourceKey, TypeId};
@@ -24,10 +30,6 @@ pub const RELEASED_MAX: usize = 256;
 
 /// An operator command, with the operator's name and reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Command {
     /// The action to carry out.
     pub action: Action,
@@ -39,7 +41,6 @@ pub struct Command {
 
 /// The action that a command requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Action {
     /// Hand over all resources and exit.
     Drain {
@@ -65,7 +66,6 @@ pub enum Action {
 
 /// How loans are revoked: cooperatively or immediately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Force {
     /// Notify the holders and wait for them to return the credit. An unresponsive holder keeps the
     /// credit until its lease expires.
@@ -78,7 +78,6 @@ pub enum Force {
 
 /// The outcome of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Outcome {
     /// The command was not understood.
     Unknown,
@@ -114,10 +113,6 @@ pub enum Outcome {
 
 /// The result of a forced release for one loan.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Released {
     /// The node that had the loan.
     pub node: String,
@@ -127,7 +122,6 @@ pub struct Released {
 
 /// How a revoked loan ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum LoanEnd {
     /// The debtor returned the credit, or its lease expired in the meantime. Either way, the
     /// holders know that they have lost the lock.

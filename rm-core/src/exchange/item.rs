@@ -1,6 +1,12 @@
 //! The data that a domain exchanges with its sessions: credit messages with the name of their
 //! resource, and the capitals that two nodes compare.
 
+#![expect(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field and variant"
+)]
+
 use std::sync::Arc;
 
 use crate::credit::Opaque;
@@ -14,10 +20,6 @@ pub const IN_FLIGHT_ITEMS: usize = 4_096;
 
 /// A sequenced credit message for one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Item {
     /// The type of the resource.
     pub type_id: TypeId,
@@ -100,10 +102,6 @@ fn note_weight(note: Option<&Note>) -> usize {
 
 /// The total credit per resource of one resource type, as one node defines it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Capital {
     /// The ID of the resource type.
     pub type_id: TypeId,
@@ -113,7 +111,6 @@ pub struct Capital {
 
 /// The capital of one resource, as a debtor states it in a request or claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum StatedCapital {
     /// The encoded amount, of at most [`CAPITAL_BYTES_MAX`] bytes.
     Amount(Opaque),
@@ -140,7 +137,6 @@ pub const CAPITALS_MAX: usize = 256;
 
 /// The terms on which a new root renews the loans that it has not confirmed yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire format encodes it")]
 pub struct OrphanRenewal {
     /// The epoch of the debtor's view.
     pub epoch: u32,

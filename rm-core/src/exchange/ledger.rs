@@ -12,6 +12,12 @@
 //! [`Owner::activate`]: crate::owner::Owner::activate
 //! [`Owner::ledger`]: crate::owner::Owner::ledger
 
+#![expect(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    reason = "encoded by the wire format, or constructed by the caller"
+)]
+
 use std::sync::Arc;
 
 use crate::credit::{Classes, Credit};
@@ -24,10 +30,6 @@ pub const LEDGER_WAITING_MAX: usize = 64;
 
 /// The state of a resource at the moment when its root handed it over.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Ledger<C> {
     /// The loans. All other credit is free.
     pub loans: Vec<LedgerLoan<C>>,
@@ -75,10 +77,6 @@ impl<C> Ledger<C> {
 
 /// One loan in a [`Ledger`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct LedgerLoan<C> {
     /// The holder of the loan.
     pub lessee: LoanHolder,
@@ -95,7 +93,6 @@ pub struct LedgerLoan<C> {
 
 /// The holder of a loan that is not associated with a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum LoanHolder {
     /// A known process incarnation.
     Party(Incarnation),
@@ -112,7 +109,6 @@ impl LoanHolder {
 
 /// The starting state of a root that takes over a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct Opening<C> {
     /// The inherited loans. Each lasts until its debtor claims it or until
     /// [`on_debtor_down`](crate::owner::Owner::on_debtor_down) is called for the placeholder peer
@@ -134,7 +130,6 @@ pub struct Opening<C> {
 
 /// A loan that a new root takes over.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct Inherited<C> {
     /// A placeholder peer ID that represents the absent debtor. No session and no other inherited
     /// loan of the resource may use this ID. No messages are sent to it.

@@ -25,6 +25,12 @@
 //! A lease between each pair of clients would allow a safe handover in three messages. However, any
 //! client could then forge credit.
 
+#![expect(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field, and an owner must handle every variant"
+)]
+
 use core::time::Duration;
 use std::sync::Arc;
 
@@ -59,10 +65,6 @@ pub const EXTENDED_CONVERSION_BYTES_MAX: usize = 63 * CREDIT_BYTES_MAX;
 
 /// A message between two owners of the same resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_enums,
-    reason = "an owner must handle every message"
-)]
 pub enum Message<C, L = C> {
     /// Debtor to creditor: requests a higher fencing token limit, because the debtor is close to
     /// its current limit.
@@ -157,10 +159,6 @@ pub enum Message<C, L = C> {
 
 /// A part of the encoded amounts that exceed [`CREDIT_BYTES_MAX`] in one message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Fragment {
     /// Whether the sender is the creditor.
     pub is_downward: bool,
@@ -173,10 +171,6 @@ pub struct Fragment {
 /// A debtor's request to increase its loan to the amount `level`. It replaces any earlier `Want`
 /// with the same `order`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Want<L> {
     /// The ordering key of the request that needs the credit.
     pub order: Order,
@@ -198,10 +192,6 @@ pub struct Want<L> {
 
 /// A transfer of credit from a creditor to a debtor.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Grant<C> {
     /// The loan to which the credit is added.
     pub loan: LoanId,
@@ -229,10 +219,6 @@ pub struct Grant<C> {
 /// A claim overrides whatever the root's ledger records about the claiming debtor. After the claim,
 /// the debtor resends its pending requests for credit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Claim<C> {
     /// The epoch of the debtor's current view, in which the receiver is the root. The epoch and the
     /// loan ID together identify the claim.
@@ -252,10 +238,6 @@ pub struct Claim<C> {
 
 /// A root's confirmation of a claim.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Claimed {
     /// The epoch of the claim.
     pub epoch: u32,
@@ -273,7 +255,6 @@ pub struct Claimed {
 
 /// The reason why a root does not confirm a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Unclaimed {
     /// The claim was made in a view in which the receiver was not yet the root. The debtor must
     /// claim again with the current epoch.
@@ -289,10 +270,6 @@ pub type Steps<C> = SmallVec<[Step<C>; 1]>;
 /// The part of a recall that concerns one waiting request. It asks the debtor to shrink its loan to
 /// `keep` on behalf of the request `order`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Step<C> {
     /// The request on whose behalf the credit is recalled.
     pub order: Order,
@@ -316,10 +293,6 @@ pub type Blockers = SmallVec<[Blocker; 1]>;
 
 /// A holder, older request, unresponsive peer or access rule that blocks a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Blocker {
     /// The process incarnation of the blocker, if known.
     pub party: Incarnation,
@@ -402,7 +375,6 @@ impl DenialCause {
 
 /// The kind of a blocker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum BlockerKind {
     /// A holder of the requested credit.
     Holder,
@@ -417,7 +389,6 @@ pub enum BlockerKind {
 
 /// The reason why a creditor refuses a debtor's request for credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Refusal {
     /// A `try` request was blocked by a holder or an older request.
     Busy,

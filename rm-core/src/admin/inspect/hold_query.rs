@@ -9,10 +9,6 @@ use crate::id::{ResourceKey, TypeId};
 /// Identifies the hold that a node is asked about.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "every field is part of the wire format"
-)]
 pub struct HoldQuery {
     /// The resource type.
     pub type_id: TypeId,
@@ -25,10 +21,6 @@ pub struct HoldQuery {
 /// The state of a hold at a node and its debtors.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_enums,
-    reason = "the variants are part of the wire format"
-)]
 pub enum HoldState {
     /// No hold has the token, and no later hold is known.
     NotHeld,

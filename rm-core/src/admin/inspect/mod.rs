@@ -1,6 +1,12 @@
 //! Queries that operators and tools use to inspect a node. Queries are read-only, have answers of
 //! bounded size, and bypass a session's ordered message stream.
 
+#![expect(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field and variant"
+)]
+
 mod hold_query;
 
 use core::time::Duration;
@@ -28,7 +34,6 @@ pub const WARNINGS_MAX: usize = 16;
 
 /// A query about a node's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Query {
     /// List the resources that have any state, ordered by name.
     List {
@@ -66,7 +71,6 @@ pub enum Query {
 
 /// The answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Answer {
     /// The query was not understood.
     Unknown,
@@ -98,10 +102,6 @@ pub enum Answer {
 
 /// A summary of one resource in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Summary {
     /// The ID of the resource type.
     pub type_id: TypeId,
@@ -119,10 +119,6 @@ pub struct Summary {
 
 /// The state of one resource as seen by a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct ResourceView {
     /// The ID of the resource type.
     pub type_id: TypeId,
@@ -156,10 +152,6 @@ impl ResourceView {
 
 /// A holder, cache or waiting request of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Entry {
     /// What this entry describes.
     pub kind: EntryKind,
@@ -283,7 +275,6 @@ fn boot_of(name: &str, incarnation: Incarnation) -> Option<Boot> {
 
 /// Whether an entry describes a holder, a waiter, cached credit or an unresponsive node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum EntryKind {
     /// The node has borrowed or cached credit. The answering node cannot tell whether the credit is
     /// in use.
@@ -298,10 +289,6 @@ pub enum EntryKind {
 
 /// A node's busiest resources and longest-waiting requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct TopView {
     /// The name of the answering node.
     pub node: String,
@@ -319,10 +306,6 @@ pub struct TopView {
 /// The credit transfers of one resource, as estimated by a fixed-size table of the busiest
 /// resources.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct HotResource {
     /// The ID of the resource type.
     pub type_id: TypeId,
@@ -343,10 +326,6 @@ pub struct HotResource {
 
 /// A waiting request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct LongWait {
     /// The ID of the resource type.
     pub type_id: TypeId,
@@ -388,10 +367,6 @@ impl LongWait {
 
 /// The overall status of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct StatusView {
     /// The name of the node.
     pub name: String,
@@ -428,7 +403,6 @@ pub struct StatusView {
 
 /// The role of a server node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum NodeRole {
     /// A standalone server, which is the root of all resources.
     #[default]
@@ -441,7 +415,6 @@ pub enum NodeRole {
 
 /// The state of a node, which determines whether it may lend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum NodeState {
     /// The node lends normally.
     #[default]
@@ -462,10 +435,6 @@ pub enum NodeState {
 ///
 /// A standalone server reports a view with one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct MembersView {
     /// The name of the answering node.
     pub node: String,
@@ -495,10 +464,6 @@ pub struct MembersView {
 
 /// The state of a node's connection to its cluster coordinator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct CoordinatorView {
     /// The kind of coordinator, such as `standalone` or `etcd`.
     pub kind: String,
@@ -517,10 +482,6 @@ pub struct CoordinatorView {
 /// Diagnostics about a node's machine. They are for troubleshooting only and do not affect the
 /// protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct HealthView {
     /// The name of the answering node.
     pub node: String,
@@ -555,10 +516,6 @@ pub struct HealthView {
 
 /// The data directory of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct DataDirView {
     /// The path of the directory.
     pub path: String,

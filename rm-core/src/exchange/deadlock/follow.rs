@@ -5,6 +5,12 @@
 //! dropped if the request has no blocker, if the blocker is not itself waiting, or if it reaches a
 //! transaction younger than its sender. That transaction may take over the search.
 
+#![expect(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    reason = "constructed by implementors of `NodeView`"
+)]
+
 use std::sync::Arc;
 
 use super::{DEBTORS_MAX, HOLDERS_MAX, Link, PATH_MAX, Probe, REPEAT, path};
@@ -57,10 +63,6 @@ pub trait NodeView {
 
 /// The blockers of a request on one node.
 #[derive(Clone, Debug)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "constructed by implementors of the trait"
-)]
 pub struct ProbeBlockers<T> {
     /// Transactions that have a conflicting hold on this node.
     pub holders: Vec<T>,
@@ -85,10 +87,6 @@ impl<T> Default for ProbeBlockers<T> {
 
 /// The location of an older request.
 #[derive(Clone, Debug)]
-#[expect(
-    clippy::exhaustive_enums,
-    reason = "constructed by implementors of the trait"
-)]
 pub enum Older<T> {
     /// The older request came from this debtor, or from one of its direct or indirect debtors.
     Below(PeerId),
@@ -102,10 +100,6 @@ pub enum Older<T> {
 
 /// The state of a lock transaction on its own node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "constructed by implementors of the trait"
-)]
 pub struct TransactionSnapshot {
     /// The ordering key assigned when the transaction began. It identifies the transaction and
     /// determines its age.
@@ -118,10 +112,6 @@ pub struct TransactionSnapshot {
 
 /// A pending request, as seen by the node that issued it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "constructed by implementors of the trait"
-)]
 pub struct Wait {
     /// The request's ordering key, which also identifies the request.
     pub request: Order,

@@ -18,6 +18,11 @@
 //! * Successors take the union of their copies. A member of a release without summaries sends and
 //!   reports entries that cover every name.
 
+#![expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -32,10 +37,6 @@ pub const RUNS_MAX: usize = 4_096;
 
 /// What a borrower list records about one process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct BorrowerEntry {
     /// The node's name, for diagnostics. Empty if the name is unknown.
     pub node_name: Arc<str>,
@@ -55,10 +56,6 @@ impl Default for BorrowerEntry {
 
 /// A change to a borrower list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct BorrowerChange {
     /// The process incarnation whose entry changes.
     pub party: Incarnation,
@@ -70,10 +67,6 @@ pub struct BorrowerChange {
 
 /// A batch of changes to the sender's borrower list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct BorrowerChanges {
     /// The sequence number of the first change. The other changes are numbered consecutively.
     /// Numbering starts at 0 in each view.
@@ -88,10 +81,6 @@ pub struct BorrowerChanges {
 /// A member's copy of the borrower list of a departed member, or the processes that the member
 /// itself awaits.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct KeptBorrowers {
     /// The departed member whose borrowers are listed. If this is the reporter, the list has the
     /// possible holders of the loans that the report marks as listed.

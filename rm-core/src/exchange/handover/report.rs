@@ -1,6 +1,12 @@
 //! Reports between cluster members. A report confirms that its sender has adopted a view, and hands
 //! over the resources that moved.
 
+#![expect(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field and variant"
+)]
+
 use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,10 +40,6 @@ pub const DOUBTED_TYPES_MAX: usize = 256;
 /// A report is sent in parts, and each part is retransmitted until it is acknowledged. Only the
 /// first part contains the sender's history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Report {
     /// The epoch of the view.
     pub epoch: u32,
@@ -70,7 +72,6 @@ pub struct Report {
 
 /// What the receiver of a report must know about the renewal of orphaned loans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire format encodes it")]
 pub struct ReportedRenewals {
     /// How long any inherited loan may remain valid, whatever its ledger says.
     pub floor: Duration,
@@ -80,7 +81,6 @@ pub struct ReportedRenewals {
 
 /// A message between members that is not part of a handover.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum MemberNote {
     /// Lists process incarnations that will never use credit again.
     Closed {
@@ -111,10 +111,6 @@ pub enum MemberNote {
 
 /// A view that the reporter has adopted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct ReportedPast {
     /// The view.
     pub view: Arc<View>,
@@ -147,10 +143,6 @@ pub struct ReportedHistory {
 
 /// A ledger that is handed over to a new root.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct ReportedLedger {
     /// The type of the resource.
     pub type_id: TypeId,
@@ -208,10 +200,6 @@ impl ReportedLedger {
 /// A request for a membership promise, or the promise that answers it. A promise repeats its
 /// request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct PromiseMessage {
     /// The epoch of the requester's view.
     pub epoch: u32,

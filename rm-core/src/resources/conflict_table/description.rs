@@ -1,5 +1,10 @@
 //! Resource types as plain data, which nodes exchange to learn and compare conflict tables.
 
+#![expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
+
 use super::table::{MODES_MAX, ModeRow, contains};
 use crate::credit::{Malformed, take_element};
 use crate::id::TypeId;
@@ -9,10 +14,6 @@ pub const TYPES_MAX: usize = 256;
 
 /// A resource type that a node has registered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct TypeDescription {
     /// The ID of the type.
     pub id: TypeId,
@@ -26,15 +27,10 @@ pub struct TypeDescription {
 
 /// A conflict table, which may be invalid.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "a plain list")]
 pub struct ModeTable(pub Vec<ModeDescription>);
 
 /// One row of a [`ModeTable`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct ModeDescription {
     /// The name of the mode.
     pub name: String,

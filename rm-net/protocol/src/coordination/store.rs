@@ -13,6 +13,12 @@
 //! * The store changes only through a [`Transaction`], which is atomic. If all its comparisons
 //!   hold, all its changes are applied. Otherwise none are.
 
+#![expect(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    reason = "a store must implement every field and variant"
+)]
+
 use core::time::Duration;
 use std::collections::BTreeMap;
 
@@ -23,7 +29,6 @@ use thiserror::Error;
 
 /// The key of one registration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "a store writes each field")]
 pub struct RecordKey {
     /// The node's configured name.
     pub name: Vec<u8>,
@@ -35,7 +40,6 @@ pub struct RecordKey {
 
 /// The information that a registered node publishes about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "a store writes each field")]
 pub struct Record {
     /// The address at which other nodes reach this node, such as `10.0.0.1:7600`.
     pub address: String,
@@ -58,7 +62,6 @@ pub struct Record {
 
 /// The state of a registered node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "a store writes it")]
 pub enum RecordState {
     /// The node may be the root of resources.
     #[default]
@@ -135,7 +138,6 @@ pub enum BadRecord {
 
 /// A stored value with its creation and modification revisions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "constructed by a store")]
 pub struct Stored<T> {
     /// The revision that created the key.
     pub created: u64,
@@ -147,7 +149,6 @@ pub struct Stored<T> {
 
 /// The contents of the cluster coordinator at one revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "constructed by a store")]
 pub struct Snapshot {
     /// The revision at which the snapshot was taken.
     pub revision: u64,
@@ -165,10 +166,6 @@ pub struct Snapshot {
 
 /// A key in the store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(
-    clippy::exhaustive_enums,
-    reason = "a store supports both kinds of key"
-)]
 pub enum Key {
     /// The key of the view.
     View,
@@ -178,10 +175,6 @@ pub enum Key {
 
 /// A precondition of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_enums,
-    reason = "a store implements every comparison"
-)]
 pub enum Compare {
     /// The key does not exist.
     Absent(Key),
@@ -193,7 +186,6 @@ pub enum Compare {
 
 /// A change that a transaction makes to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "a store implements every change")]
 pub enum Change {
     /// Writes a registration.
     PutRecord(RecordKey, Record),
@@ -205,7 +197,6 @@ pub enum Change {
 
 /// A store transaction, whose changes are applied only if all its comparisons hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "a store executes it")]
 pub struct Transaction {
     /// The preconditions.
     pub compares: Vec<Compare>,
@@ -215,7 +206,6 @@ pub struct Transaction {
 
 /// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "there are no other outcomes")]
 pub enum Answer {
     /// The transaction was committed.
     Done {

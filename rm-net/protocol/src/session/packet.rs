@@ -5,6 +5,12 @@
 //! in order and exactly once. All other packets are unsequenced. For those, the newest packet takes
 //! precedence and lost packets are repeated.
 
+#![expect(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field, and a session must handle every variant"
+)]
+
 use core::time::Duration;
 use std::sync::Arc;
 
@@ -27,10 +33,6 @@ pub const WIRE_VERSION: u32 = 1;
 
 /// A packet, which always carries its sender's epoch and highest timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Packet {
     /// The epoch of the sender's view, or 0 if it has none yet.
     pub epoch: u32,
@@ -46,10 +48,6 @@ pub struct Packet {
 
 /// The body of a packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_enums,
-    reason = "a session must handle every packet"
-)]
 pub enum Body {
     /// Either side: ends the session. A debtor sends it once its last hold is released or lost, so
     /// its loans may be reclaimed immediately. A creditor sends it when it stops, and the loans
@@ -225,10 +223,6 @@ pub enum Body {
 
 /// A debtor's request to open or resume a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Hello {
     /// The sender's [`WIRE_VERSION`].
     pub version: u32,
@@ -268,10 +262,6 @@ impl Hello {
 
 /// The optional requests in a [`Hello`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct HelloOptions {
     /// The longest lease that the debtor wants.
     pub lease: Option<Duration>,
@@ -285,10 +275,6 @@ pub struct HelloOptions {
 
 /// The data that a debtor would otherwise send after the [`Welcome`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct EarlyData {
     /// The send time of the hello, which the creditor answers as a renewal.
     pub sent: u64,
@@ -304,10 +290,6 @@ pub const PREDECESSORS_MAX: usize = 16;
 
 /// An earlier incarnation of a debtor. Its ticket authorizes the successor to end its sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Predecessor {
     /// The hash of the incarnation's name.
     pub node: NodeId,
@@ -328,10 +310,6 @@ impl Predecessor {
 
 /// A creditor's acceptance of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "the wire format encodes every field"
-)]
 pub struct Welcome {
     /// The sender's [`WIRE_VERSION`].
     pub version: u32,
@@ -364,7 +342,6 @@ impl Welcome {
 
 /// The machine-readable reason why a session is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum RefuseCode {
     /// The sender's wire protocol version is not supported.
     Version,
