@@ -125,10 +125,8 @@ impl LocalClock {
             }
 
             // A deadline that is added after this read sets `is_rearmed`, which ends the wait.
-            let due = Driver::of(domain)
-                .next_deadline()
-                .unwrap_or(sweep_at)
-                .min(sweep_at);
+            let deadline = Driver::of(domain).next_deadline();
+            let due = deadline.unwrap_or(sweep_at).min(sweep_at);
             let is_rearmed = self.is_rearmed.lock().unpoisoned();
             let timeout = due.since(self.now());
             let waited = self

@@ -81,14 +81,8 @@ impl<T> Exclusive<T> {
     /// [`Guarded::unsize`](super::Guarded::unsize).
     #[must_use]
     pub fn unsize<U: ?Sized>(self, coerce: fn(CellAlone<T>) -> CellAlone<U>) -> Exclusive<U> {
-        let Place { cell, current } = self.place;
-        Exclusive {
-            lock: self.lock,
-            place: Place {
-                cell: coerce(cell),
-                current,
-            },
-        }
+        let (lock, place) = (self.lock, self.place.map(coerce));
+        Exclusive { lock, place }
     }
 }
 

@@ -28,12 +28,7 @@ use crate::upgrade::reduced;
 /// In signatures, use an alias such as [`DataReadGuard`] or [`DataWriteGuard`]. `B` is the type of
 /// the borrow, which covers the whole data unless you [map](Self::map) it to a part.
 #[must_use = "dropping it releases the lock"]
-pub struct DataGuard<T, M, R, B = Whole<T, M>>
-where
-    T: ?Sized,
-    M: Mode,
-    R: ResourceRef<RwLockType>,
-{
+pub struct DataGuard<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>, B = Whole<T, M>> {
     /// The borrow of the data. It is declared first, so that it ends before the lock is released. A
     /// forked child leaks it, because ending a borrow takes the cell's mutex, which the child may
     /// have inherited in the locked state.
@@ -72,12 +67,7 @@ pub type PartOfMut<T, U> = <Whole<T, Write> as Changes>::Part<U>;
 /// as in `DataWriteGuard<'_, str, PartOfAlone<Config, str>>`.
 pub type PartOfAlone<T, U> = <Alone<T> as Changes>::Part<U>;
 
-impl<T, M, R, B> DataGuard<T, M, R, B>
-where
-    T: ?Sized,
-    M: Mode,
-    R: ResourceRef<RwLockType>,
-{
+impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>, B> DataGuard<T, M, R, B> {
     /// Borrows the data, unless the guard was lost or a conflicting borrow exists.
     pub(super) fn try_borrow(
         guard: Guard<M, R>,
@@ -162,27 +152,20 @@ where
         self,
         find: impl FnOnce(B) -> Result<C, B>,
     ) -> Result<DataGuard<U, M, R, C>, Self> {
-        let Self {
-            borrow,
-            guard,
-            current,
-            ..
-        } = self;
+        let (guard, current) = (self.guard, self.current);
 
         // The new borrow keeps the owning process of the original, so that a forked child still
         // leaks it.
-        let (owner, borrow) = ProcessBound::into_parts(borrow);
+        let (owner, borrow) = ProcessBound::into_parts(self.borrow);
         match find(borrow) {
-            Ok(part) => Ok(DataGuard::from_parts(
-                ProcessBound::owned_by(owner, part),
-                guard,
-                current,
-            )),
-            Err(whole) => Err(Self::from_parts(
-                ProcessBound::owned_by(owner, whole),
-                guard,
-                current,
-            )),
+            Ok(part) => {
+                let part = ProcessBound::owned_by(owner, part);
+                Ok(DataGuard::from_parts(part, guard, current))
+            }
+            Err(whole) => {
+                let whole = ProcessBound::owned_by(owner, whole);
+                Err(Self::from_parts(whole, guard, current))
+            }
         }
     }
 }
@@ -393,12 +376,7 @@ where
     }
 }
 
-impl<T, M, R, B> fmt::Debug for DataGuard<T, M, R, B>
-where
-    T: ?Sized,
-    M: Mode,
-    R: ResourceRef<RwLockType>,
-{
+impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>, B> fmt::Debug for DataGuard<T, M, R, B> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DataGuard")
             .field("guard", &self.guard)

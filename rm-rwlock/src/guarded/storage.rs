@@ -37,6 +37,12 @@ impl<C: ?Sized> Place<C> {
         let Self { cell, current } = self;
         Arc::try_unwrap(cell).map_err(|cell| Self { cell, current })
     }
+
+    /// Converts the cell to another type, such as an unsized one.
+    pub(super) fn map<D: ?Sized>(self, coerce: fn(Arc<C>) -> Arc<D>) -> Place<D> {
+        let (cell, current) = (coerce(self.cell), self.current);
+        Place { cell, current }
+    }
 }
 
 impl<C: ?Sized> Clone for Place<C> {

@@ -258,14 +258,11 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
         part: Result<ByteSpan, BadRange>,
         wait_mode: WaitMode,
     ) -> Convert<'_, ByteRangeType, R> {
-        let to = match part {
-            Ok(part) => Ok(self
-                .credit
-                .sup(&RangeCredit::of(part, self.shares(Mode::Write)))),
-            Err(_) => Err(AcquireError::BadRequest {
-                why: "the part to upgrade must be non-empty and within the guard's range",
-            }),
-        };
+        let write = |part| RangeCredit::of(part, self.shares(Mode::Write));
+        let to = part.map(|part| self.credit.sup(&write(part)));
+        let to = to.map_err(|_| AcquireError::BadRequest {
+            why: "the part to upgrade must be non-empty and within the guard's range",
+        });
         let from = self.credit.clone();
         let level = to.as_ref().unwrap_or(&from).clone();
         Convert::new(

@@ -65,7 +65,8 @@ pub struct ByteRange {
     lock: Lock<ByteRangeType>,
 }
 
-type Borrowed<'a> = &'a Resource<ByteRangeType>;
+type RangeRequest<'a> = Request<ByteRangeType, &'a Resource<ByteRangeType>, GuardRef<'a>>;
+type OwnedRangeRequest = Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard>;
 
 impl ByteRange {
     /// Returns a handle to the byte-range lock called `name`. A name consists of 1 to 255 arbitrary
@@ -103,10 +104,7 @@ impl ByteRange {
     /// # }).unwrap();
     /// ```
     #[track_caller]
-    pub fn read(
-        &self,
-        range: impl RangeBounds<u64>,
-    ) -> Request<ByteRangeType, Borrowed<'_>, GuardRef<'_>> {
+    pub fn read(&self, range: impl RangeBounds<u64>) -> RangeRequest<'_> {
         self.lock
             .request(WaitMode::Forever, credit_for(&range, Mode::Read))
     }
@@ -132,10 +130,7 @@ impl ByteRange {
     /// # }).unwrap();
     /// ```
     #[track_caller]
-    pub fn write(
-        &self,
-        range: impl RangeBounds<u64>,
-    ) -> Request<ByteRangeType, Borrowed<'_>, GuardRef<'_>> {
+    pub fn write(&self, range: impl RangeBounds<u64>) -> RangeRequest<'_> {
         self.lock
             .request(WaitMode::Forever, credit_for(&range, Mode::Write))
     }
@@ -165,10 +160,7 @@ impl ByteRange {
     /// # }).unwrap();
     /// ```
     #[track_caller]
-    pub fn try_read(
-        &self,
-        range: impl RangeBounds<u64>,
-    ) -> Request<ByteRangeType, Borrowed<'_>, GuardRef<'_>> {
+    pub fn try_read(&self, range: impl RangeBounds<u64>) -> RangeRequest<'_> {
         self.lock
             .request(WaitMode::Try, credit_for(&range, Mode::Read))
     }
@@ -196,10 +188,7 @@ impl ByteRange {
     /// # }).unwrap();
     /// ```
     #[track_caller]
-    pub fn try_write(
-        &self,
-        range: impl RangeBounds<u64>,
-    ) -> Request<ByteRangeType, Borrowed<'_>, GuardRef<'_>> {
+    pub fn try_write(&self, range: impl RangeBounds<u64>) -> RangeRequest<'_> {
         self.lock
             .request(WaitMode::Try, credit_for(&range, Mode::Write))
     }
@@ -265,10 +254,7 @@ impl ByteRange {
     /// # }).unwrap();
     /// ```
     #[track_caller]
-    pub fn read_owned(
-        &self,
-        range: impl RangeBounds<u64>,
-    ) -> Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard> {
+    pub fn read_owned(&self, range: impl RangeBounds<u64>) -> OwnedRangeRequest {
         self.lock
             .request_owned(WaitMode::Forever, credit_for(&range, Mode::Read))
     }
@@ -294,10 +280,7 @@ impl ByteRange {
     /// # }).unwrap();
     /// ```
     #[track_caller]
-    pub fn write_owned(
-        &self,
-        range: impl RangeBounds<u64>,
-    ) -> Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard> {
+    pub fn write_owned(&self, range: impl RangeBounds<u64>) -> OwnedRangeRequest {
         self.lock
             .request_owned(WaitMode::Forever, credit_for(&range, Mode::Write))
     }
@@ -327,10 +310,7 @@ impl ByteRange {
     /// # }).unwrap();
     /// ```
     #[track_caller]
-    pub fn try_read_owned(
-        &self,
-        range: impl RangeBounds<u64>,
-    ) -> Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard> {
+    pub fn try_read_owned(&self, range: impl RangeBounds<u64>) -> OwnedRangeRequest {
         self.lock
             .request_owned(WaitMode::Try, credit_for(&range, Mode::Read))
     }
@@ -360,10 +340,7 @@ impl ByteRange {
     /// # }).unwrap();
     /// ```
     #[track_caller]
-    pub fn try_write_owned(
-        &self,
-        range: impl RangeBounds<u64>,
-    ) -> Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard> {
+    pub fn try_write_owned(&self, range: impl RangeBounds<u64>) -> OwnedRangeRequest {
         self.lock
             .request_owned(WaitMode::Try, credit_for(&range, Mode::Write))
     }

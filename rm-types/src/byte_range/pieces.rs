@@ -323,11 +323,7 @@ impl PieceBranch {
 
     /// Divides `span`, and the pieces that overlap it, between the two subtrees.
     fn divide<'a>(&self, span: ByteSpan, other: &'a [Piece]) -> [(ByteSpan, &'a [Piece]); 2] {
-        let first = self.unshifted[1]
-            .ends()
-            .expect("a subtree is not empty")
-            .0
-            .first;
+        let (Piece { first, .. }, _) = self.unshifted[1].ends().expect("a subtree is not empty");
         let last = first - 1;
         let left = &other[..other.partition_point(|piece| piece.first < first)];
         let right = &other[other.partition_point(|piece| piece.last < first)..];

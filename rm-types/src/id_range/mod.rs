@@ -23,6 +23,7 @@ mod credit;
 
 #[doc(inline)]
 pub use rm_core::credit::count::Count;
+use rm_core::error::LostReason;
 use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, ResourceRef, WaitMode};
 
 pub use self::credit::{IdRangeType, Ids, RANGES_MAX};
@@ -141,9 +142,7 @@ impl<R: ResourceRef<IdRangeType>> Outcome<IdRangeType, R> for Ids {
     fn granted(held: Held<IdRangeType, R>, _: Count) -> Result<Self, AcquireError> {
         let ids = held.credit();
         if ids.is_empty() {
-            return Err(AcquireError::SessionLost(
-                rm_core::error::LostReason::SessionEnded,
-            ));
+            return Err(AcquireError::SessionLost(LostReason::SessionEnded));
         }
         Ok(ids)
     }

@@ -110,11 +110,8 @@ impl<T: ResourceType, R: ResourceRef<T>, M> Future for Convert<'_, T, R, M> {
             this.change.set_wait_mode(this.wait.wait_mode(Instant::now));
             outcome = ready!(Pin::new(&mut this.change).poll(cx));
         }
-        *this.mode = outcome.and(
-            this.to
-                .take()
-                .expect("a finished future is not polled again"),
-        )?;
+        let to = this.to.take();
+        *this.mode = outcome.and(to.expect("a finished future is not polled again"))?;
         Poll::Ready(Ok(()))
     }
 }

@@ -63,6 +63,9 @@ pub struct Semaphore {
     lock: Lock<SemaphoreType>,
 }
 
+type UnitsRequest<'a, O> = Request<SemaphoreType, &'a Resource<SemaphoreType>, O>;
+type OwnedUnitsRequest = Request<SemaphoreType, Handle<SemaphoreType>, OwnedPermit>;
+
 impl Semaphore {
     /// Returns a handle to the semaphore called `name` that has `units` units.
     ///
@@ -109,10 +112,7 @@ impl Semaphore {
     /// # }).unwrap();
     /// ```
     #[track_caller]
-    pub fn acquire(
-        &self,
-        units: u64,
-    ) -> Request<SemaphoreType, &Resource<SemaphoreType>, PermitRef<'_>> {
+    pub fn acquire(&self, units: u64) -> UnitsRequest<'_, PermitRef<'_>> {
         self.lock.request(WaitMode::Forever, |_| Ok(Units(units)))
     }
 
@@ -141,10 +141,7 @@ impl Semaphore {
     /// # }).unwrap();
     /// ```
     #[track_caller]
-    pub fn try_acquire(
-        &self,
-        units: u64,
-    ) -> Request<SemaphoreType, &Resource<SemaphoreType>, PermitRef<'_>> {
+    pub fn try_acquire(&self, units: u64) -> UnitsRequest<'_, PermitRef<'_>> {
         self.lock.request(WaitMode::Try, |_| Ok(Units(units)))
     }
 
@@ -189,10 +186,7 @@ impl Semaphore {
     /// # }).unwrap();
     /// ```
     #[track_caller]
-    pub fn acquire_owned(
-        &self,
-        units: u64,
-    ) -> Request<SemaphoreType, Handle<SemaphoreType>, OwnedPermit> {
+    pub fn acquire_owned(&self, units: u64) -> OwnedUnitsRequest {
         self.lock
             .request_owned(WaitMode::Forever, |_| Ok(Units(units)))
     }
@@ -222,10 +216,7 @@ impl Semaphore {
     /// # }).unwrap();
     /// ```
     #[track_caller]
-    pub fn try_acquire_owned(
-        &self,
-        units: u64,
-    ) -> Request<SemaphoreType, Handle<SemaphoreType>, OwnedPermit> {
+    pub fn try_acquire_owned(&self, units: u64) -> OwnedUnitsRequest {
         self.lock.request_owned(WaitMode::Try, |_| Ok(Units(units)))
     }
 
@@ -252,10 +243,7 @@ impl Semaphore {
     /// # }).unwrap();
     /// ```
     #[track_caller]
-    pub fn consume(
-        &self,
-        units: u64,
-    ) -> Request<SemaphoreType, &Resource<SemaphoreType>, Consumed> {
+    pub fn consume(&self, units: u64) -> UnitsRequest<'_, Consumed> {
         self.lock.request(WaitMode::Forever, |_| Ok(Units(units)))
     }
 
@@ -279,10 +267,7 @@ impl Semaphore {
     /// # }).unwrap();
     /// ```
     #[track_caller]
-    pub fn try_consume(
-        &self,
-        units: u64,
-    ) -> Request<SemaphoreType, &Resource<SemaphoreType>, Consumed> {
+    pub fn try_consume(&self, units: u64) -> UnitsRequest<'_, Consumed> {
         self.lock.request(WaitMode::Try, |_| Ok(Units(units)))
     }
 
