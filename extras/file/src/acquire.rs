@@ -33,10 +33,8 @@ impl FileRequest {
     /// the lock is free, even if the lock has waiters.
     pub(crate) fn last_attempt(&self) -> Result<FileAttempt, FileLockError> {
         self.attempt(|file| {
-            if self
-                .queue(file)
-                .is_some_and(|queue| queue.refuses(self.mode))
-            {
+            let queue = self.queue(file);
+            if queue.is_some_and(|queue| queue.refuses(self.mode)) {
                 return Ok(false);
             }
             // Each abandoned call of this process can make one attempt fail.

@@ -1,6 +1,10 @@
 //! Open file description (OFD) locks, which are `fcntl(2)` locks that belong to an open file.
 
+use std::fs::File;
+use std::io;
+
 pub(crate) use self::calls::{find_conflict, set};
+use crate::kind::Mode;
 
 /// Whether this platform has OFD locks. If it does not, the functions of this module fail.
 pub(crate) const IS_SUPPORTED: bool = cfg!(any(target_os = "android", target_os = "linux"));
@@ -31,17 +35,18 @@ pub(crate) enum OnConflict {
     Wait,
 }
 
+/// Locks the byte at `offset` without waiting, or unlocks it if `mode` is `None`.
+pub(crate) fn set_byte(file: &File, mode: Option<Mode>, offset: u64) -> io::Result<()> {
+    set(file, mode, FileRegion::byte(offset), OnConflict::Fail)
+}
+
 #[cfg(any(target_os = "android", target_os = "linux"))]
 mod calls {
-    use std::fs::File;
-    use std::io;
-
     use nix::errno::Errno;
     use nix::fcntl::{FcntlArg, fcntl};
     use nix::libc;
 
-    use super::{FileRegion, OnConflict};
-    use crate::kind::Mode;
+    use super::{File, FileRegion, Mode, OnConflict, io};
 
     /// Locks `region` in `mode`, or unlocks it if `mode` is `None`.
     pub(crate) fn set(
@@ -89,11 +94,9 @@ mod calls {
 
 #[cfg(not(any(target_os = "android", target_os = "linux")))]
 mod calls {
-    use std::fs::File;
-    use std::io::{self, ErrorKind};
+    use std::io::ErrorKind;
 
-    use super::{FileRegion, OnConflict};
-    use crate::kind::Mode;
+    use super::{File, FileRegion, Mode, OnConflict, io};
 
     const UNSUPPORTED: &str = "fcntl locks are supported only on Linux and Android";
 

@@ -46,7 +46,7 @@ use rm_process::FixedPath;
 
 use crate::kernel_wait::KernelWait;
 use crate::kind::{LockKind, Mode};
-use crate::ofd::{self, FileRegion, OnConflict};
+use crate::ofd::{self, FileRegion};
 use crate::system::{self, FileId, LockableFile};
 use crate::ticket::{ArrivalTicket, PID_LIMIT};
 use crate::{processes, queue_file};
@@ -180,7 +180,7 @@ impl<'a> FileWaitQueue<'a> {
             // The previous head may have removed the queue file, in which case new waiters use a
             // different one.
             if entry.file.is_at(&self.path) {
-                lock_byte(&turn, std::process::id()).ok()?;
+                ofd::set_byte(&turn, Some(Mode::Read), std::process::id().into()).ok()?;
                 return Some(Head {
                     lock: self.lock.id(),
                     _turn: turn,
@@ -200,7 +200,7 @@ impl<'a> FileWaitQueue<'a> {
             path: self.path.clone(),
             _lock_path: self.lock_path.clone(),
         };
-        lock_byte(&entry.file, 0)?;
+        ofd::set_byte(&entry.file, Some(Mode::Read), 0)?;
         Ok((entry, self.open()?))
     }
 
@@ -263,11 +263,6 @@ fn remove(file: &LockableFile, path: &Path) {
         // If the removal fails, the next request retries it.
         let _ = fs::remove_file(path);
     }
-}
-
-fn lock_byte(file: &LockableFile, offset: u32) -> io::Result<()> {
-    let byte = FileRegion::byte(offset.into());
-    ofd::set(file, Some(Mode::Read), byte, OnConflict::Fail)
 }
 
 fn has_other_waiters(file: &LockableFile) -> bool {

@@ -9,7 +9,7 @@ use std::iter::successors;
 use std::time::Duration;
 
 use crate::kind::Mode;
-use crate::ofd::{self, FileRegion, OnConflict};
+use crate::ofd::{self, FileRegion};
 use crate::processes;
 
 /// An upper bound on Linux's process IDs, and the lowest offset of a ticket.
@@ -46,13 +46,7 @@ impl<'a> ArrivalTicket<'a> {
             }
         }
         let offset = next + u64::from(std::process::id());
-        ofd::set(
-            file,
-            Some(Mode::Read),
-            FileRegion::byte(offset),
-            OnConflict::Fail,
-        )
-        .ok()?;
+        ofd::set_byte(file, Some(Mode::Read), offset).ok()?;
         Some(Self {
             file,
             offset,
@@ -89,12 +83,7 @@ impl<'a> ArrivalTicket<'a> {
 impl Drop for ArrivalTicket<'_> {
     fn drop(&mut self) {
         // If this call fails, the byte is unlocked when the waiter leaves the queue.
-        let _ = ofd::set(
-            self.file,
-            None,
-            FileRegion::byte(self.offset),
-            OnConflict::Fail,
-        );
+        let _ = ofd::set_byte(self.file, None, self.offset);
     }
 }
 

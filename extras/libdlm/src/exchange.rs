@@ -108,10 +108,8 @@ impl CallExchange {
     /// Returns the status in `block` once no request on it is unanswered, or `EINPROG` on timeout.
     pub(crate) fn status(&self, block: StatusBlock, timeout: Option<Duration>) -> c_int {
         let is_in_use = |state: &ExchangeState| {
-            state
-                .unanswered
-                .as_ref()
-                .is_some_and(|it| it.block == block)
+            let sent = state.unanswered.as_ref();
+            sent.is_some_and(|sent| sent.block == block)
         };
         self.receive_while(timeout, is_in_use)
             .map_or(EINPROG, |_state| block.status())

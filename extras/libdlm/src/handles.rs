@@ -189,11 +189,8 @@ pub(crate) fn find_by_notices(fd: RawFd) -> Result<Arc<OpenSpace>, Errno> {
     let found = spaces.find(|space| space.fd() == fd);
     let found = found.or_else(|| {
         let file = Some(file_id(fd)?);
-        handles
-            .spaces
-            .values()
-            .rev()
-            .find(|space| file_id(space.fd()) == file)
+        let mut spaces = handles.spaces.values().rev();
+        spaces.find(|space| file_id(space.fd()) == file)
     });
     found.cloned().ok_or(Errno::BADF)
 }

@@ -55,11 +55,8 @@ impl Outstanding {
             Request::Unlock(call) => (call.lock, call.status),
             _ => return,
         };
-        if self
-            .0
-            .get(&lock)
-            .is_some_and(|record| record.callback.status == block)
-        {
+        let record = self.0.get(&lock);
+        if record.is_some_and(|record| record.callback.status == block) {
             self.0.remove(&lock);
         }
     }

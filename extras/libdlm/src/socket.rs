@@ -108,12 +108,7 @@ pub(crate) fn result(answer: Answer) -> Result<u64, Errno> {
 }
 
 pub(crate) fn receive(socket: &OwnedFd, room: &mut [u8], flags: RecvFlags) -> Result<usize, Errno> {
-    loop {
-        match recv(socket, &mut *room, flags) {
-            Err(Errno::INTR) => {}
-            received => return received.map(|(len, _)| len),
-        }
-    }
+    retry_on_intr(|| recv(socket, &mut *room, flags)).map(|(len, _)| len)
 }
 
 /// Converts a protocol code to the status that C programs expect.

@@ -133,9 +133,7 @@ impl OpenSpace {
         send(&calls, open, &[])?;
         let number = receive_result(&calls, None)?;
         call(&notices, &Request::Attach(number))?;
-        Ok(Self {
-            ..Self::new(path, [calls, notices])
-        })
+        Ok(Self::new(path, [calls, notices]))
     }
 
     /// Creates a fresh copy of this lockspace for a forked child, using the inherited `sockets`.
@@ -366,10 +364,8 @@ impl OpenSpace {
     fn read(&self, until: Option<(&OwnedFd, Option<Duration>)>) -> Result<Notice, Errno> {
         let mut room = [0; PACKET_MAX];
         let len = loop {
-            match (
-                receive(&self.notices, &mut room, RecvFlags::DONTWAIT),
-                until,
-            ) {
+            let received = receive(&self.notices, &mut room, RecvFlags::DONTWAIT);
+            match (received, until) {
                 (Err(Errno::AGAIN), Some((closed, timeout))) => {
                     self.wait_for_notice(closed, timeout)?
                 }

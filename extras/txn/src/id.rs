@@ -1,5 +1,7 @@
 //! Identifiers of object servers, objects, transactions and attempts.
 
+#![expect(clippy::exhaustive_structs, reason = "the wire format has each field")]
+
 use core::fmt;
 use core::str::FromStr;
 use std::sync::Arc;
@@ -19,16 +21,11 @@ pub type Version = u64;
 /// The identity of an object server. It is a random number that is chosen when the data directory
 /// is created, so a node that restarts with an empty disk has a new identity.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[expect(clippy::exhaustive_structs, reason = "it is a plain number")]
 pub struct ServerId(pub u128);
 
 /// The ID of an object transaction. The client chooses the ID, so that it can query the outcome
 /// later.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "each field is part of the wire format"
-)]
 pub struct TransactionId {
     /// A timestamp that increases with each transaction of a client. Servers use it to recognize
     /// transactions whose outcomes they have discarded.
@@ -40,10 +37,6 @@ pub struct TransactionId {
 /// Identifies one attempt to commit a transaction. The ID is unique among all attempts made by the
 /// same coordinator.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "each field is part of the wire format"
-)]
 pub struct Attempt {
     /// The coordinator's incarnation number, which increases each time the coordinator starts.
     pub run: u64,
@@ -53,7 +46,6 @@ pub struct Attempt {
 
 /// Identifies the part of a transaction that one participant executes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[expect(clippy::exhaustive_structs, reason = "it is a plain identifier")]
 pub struct PartId {
     /// The transaction coordinator.
     pub coordinator: ServerId,

@@ -86,14 +86,10 @@ impl<O: Copy + Ord> ObjectLock<O> {
     /// Grants the lock to the compatible requests at the head of the queue, and appends their
     /// owners to `given`.
     fn grant_next(&mut self, given: &mut Vec<O>) {
-        while let Some(next) = self.queue.first_entry() {
-            let (owner, mode) = *next.get();
-            if !(self.holders.is_empty()
-                || (mode == ObjectMode::Shared && self.mode == ObjectMode::Shared))
-            {
-                return;
-            }
-            next.remove();
+        while let Some((&place, &(owner, mode))) = self.queue.first_key_value()
+            && self.admits(mode)
+        {
+            self.queue.remove(&place);
             self.give(owner, mode);
             given.push(owner);
         }

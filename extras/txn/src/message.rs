@@ -1,6 +1,12 @@
 //! The messages that object servers exchange, and the effects that the state machine returns for
 //! its caller to execute.
 
+#![expect(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    reason = "a server must handle every message, and a driver every effect"
+)]
+
 use std::sync::Arc;
 
 use crate::id::{Attempt, ServerId, TransactionId, Version};
@@ -9,10 +15,6 @@ use crate::transaction::{Outcome, Part, Refusal, Seen};
 
 /// A message between two object servers. It may be lost, duplicated or reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "each field is part of the wire format"
-)]
 pub struct Message {
     /// The ID of the transaction.
     pub transaction: TransactionId,
@@ -27,10 +29,6 @@ pub struct Message {
 
 /// The body of a message between object servers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_enums,
-    reason = "a server must handle every message"
-)]
 pub enum Say {
     /// The coordinator asks a participant to lock the objects in its part of the transaction, and
     /// to hold the locks until the participant learns the outcome.
@@ -78,10 +76,6 @@ pub enum Say {
 /// An action that the state machine's caller must execute. Effects must be executed in order, and
 /// only after all preceding writes are on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_enums,
-    reason = "a driver must execute every effect"
-)]
 pub enum Effect {
     /// Send a message to another object server.
     Send {

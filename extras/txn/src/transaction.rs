@@ -1,5 +1,11 @@
 //! Transaction requests, their operations at each object server, and their possible outcomes.
 
+#![expect(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    reason = "each field and variant is part of the wire format"
+)]
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -14,10 +20,6 @@ pub type Value = Arc<[u8]>;
 
 /// A read, a condition or a change that a transaction applies to one object.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_enums,
-    reason = "a server must handle every operation"
-)]
 pub enum Operation {
     /// Reads the object. The value is returned only if the transaction is read-only.
     Read,
@@ -53,26 +55,10 @@ impl Operation {
             Self::Fence(token) => is_writer(*token),
         }
     }
-
-    /// Returns `true` if the operation changes an object whose current version is `version`.
-    const fn changes(&self, version: Version) -> bool {
-        match self {
-            Self::Read | Self::Expect(_) => false,
-            Self::Put(_) | Self::Delete | Self::Add(_) => true,
-            // If the lock's high-water mark already equals this fencing token, the operation only
-            // reads the mark. Transactions with the same token therefore do not wait for each
-            // other.
-            Self::Fence(token) => version < *token && is_writer(*token),
-        }
-    }
 }
 
 /// An operation on one object.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "each field is part of the wire format"
-)]
 pub struct Step {
     /// The key of the object.
     pub key: Key,
@@ -82,10 +68,6 @@ pub struct Step {
 
 /// The part of a transaction at one object server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "each field is part of the wire format"
-)]
 pub struct Part {
     /// The transaction's operations at this server. All conditions are checked before any change is
     /// applied.
@@ -106,7 +88,10 @@ impl Part {
         let mut modes = BTreeMap::new();
         for Step { key, operation } in &self.steps {
             let is_write = match operation {
-                Operation::Fence(_) => operation.changes(version(key)),
+                // If the lock's high-water mark already equals this fencing token, the operation
+                // only reads the mark. Transactions with the same token therefore do not wait for
+                // each other.
+                Operation::Fence(token) => version(key) < *token && is_writer(*token),
                 operation => operation.is_write(),
             };
             let mode = if is_write {
@@ -169,10 +154,6 @@ impl Part {
 
 /// A transaction as the client submits it to the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "each field is part of the wire format"
-)]
 pub struct Request {
     /// The ID of the transaction.
     pub id: TransactionId,
@@ -186,10 +167,6 @@ pub struct Request {
 
 /// The state of an object as returned by a read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "each field is part of the wire format"
-)]
 pub struct Seen {
     /// The object server that stores the object.
     pub home: ServerId,
@@ -210,10 +187,6 @@ impl Seen {
 
 /// The outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_enums,
-    reason = "the variants are part of the wire format"
-)]
 pub enum Outcome {
     /// The transaction committed, and every object that it changed has this version. The list
     /// contains the new value of each object with an [`Operation::Add`].
@@ -229,10 +202,6 @@ pub enum Outcome {
 
 /// The reason why a transaction was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
-#[expect(
-    clippy::exhaustive_enums,
-    reason = "the variants are part of the wire format"
-)]
 pub enum Refusal {
     /// An object does not have the expected version.
     #[error("{key:?} was changed: it has version {version} now")]

@@ -96,10 +96,7 @@ impl<O> Future for CounterRequest<'_, O> {
             counter.fits(operand)?;
         }
         let outcome = ready!(Pin::new(&mut self.request).poll(cx));
-        Poll::Ready((self.finish)(
-            counter,
-            outcome,
-            self.operand.unwrap_or_default(),
-        ))
+        let operand = self.operand.unwrap_or_default();
+        Poll::Ready((self.finish)(counter, outcome, operand))
     }
 }

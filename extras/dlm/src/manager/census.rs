@@ -8,9 +8,7 @@
 //! A node with the Linux rules holds a share of pool B in place of CR, which is a share of pool A.
 //! Both conflict with EX. Pool A is therefore free exactly if all members follow the Linux rules.
 
-use core::future::{Future as _, poll_fn};
-use core::pin::pin;
-use core::task::Poll;
+use core::future::Future as _;
 use core::time::Duration;
 use std::sync::{Mutex, MutexGuard};
 
@@ -18,7 +16,7 @@ use rm_core::owner::Precedence;
 use rm_core::runtime::{Acquire, AcquireError, Ask, BlockerKind, Holder, WaitMode};
 use rm_process::Unpoisoned as _;
 
-use super::events::EventCount;
+use super::events::{EventCount, unless};
 use super::rules::ManagerRules;
 use crate::credit::{Level, Shares};
 use crate::guard::OwnedGuard;
@@ -85,10 +83,8 @@ impl CensusHold {
                 outcome => return outcome.is_ok(),
             };
             // A member with the Linux rules holds either all of pool A or none of it.
-            if holders
-                .iter()
-                .any(|it| it.kind == BlockerKind::Holder && is_linux(it))
-            {
+            let is_linux_holder = |one: &Holder| one.kind == BlockerKind::Holder && is_linux(one);
+            if holders.iter().any(is_linux_holder) {
                 return true;
             }
             if !holders.iter().any(is_linux) {
@@ -127,10 +123,8 @@ impl CensusHold {
         census.others_have_noticed = match conversion.await {
             Ok(()) => true,
             Err(AcquireError::Busy { holders }) => {
-                !holders.is_empty()
-                    && holders
-                        .iter()
-                        .all(|holder| holder.label.starts_with(label::MEMBER))
+                let is_member = |holder: &Holder| holder.label.starts_with(label::MEMBER);
+                !holders.is_empty() && holders.iter().all(is_member)
             }
             Err(_) => false,
         };
@@ -189,12 +183,7 @@ impl Census<'_> {
             }
             return;
         }
-        let (mut changed, mut lost) = (pin!(changed), pin!(guard.lost()));
-        poll_fn(|cx| match changed.as_mut().poll(cx) {
-            Poll::Ready(()) => Poll::Ready(()),
-            Poll::Pending => lost.as_mut().poll(cx).map(drop),
-        })
-        .await;
+        unless(changed, guard.lost()).await;
     }
 }
 

@@ -1,6 +1,7 @@
 //! An event counter that tasks can wait on. It works with any async runtime.
 
 use core::future::poll_fn;
+use core::pin::pin;
 use core::task::{Poll, Waker};
 use std::sync::{Mutex, MutexGuard};
 
@@ -49,4 +50,14 @@ impl EventCount {
         })
         .await;
     }
+}
+
+/// Waits for `future`. Returns `None` if `stop` completes first, or if both are ready.
+pub(super) async fn unless<F: Future>(stop: impl Future, future: F) -> Option<F::Output> {
+    let (mut stop, mut future) = (pin!(stop), pin!(future));
+    poll_fn(|cx| match stop.as_mut().poll(cx) {
+        Poll::Ready(_) => Poll::Ready(None),
+        Poll::Pending => future.as_mut().poll(cx).map(Some),
+    })
+    .await
 }

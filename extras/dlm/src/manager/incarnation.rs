@@ -12,18 +12,15 @@
 //! node for a member, and notifies every member. **The lock's value block can be lost** if the
 //! lock's server fails. The notified members then restore it.
 
-use core::future::{Future, poll_fn};
-use core::pin::pin;
-use core::task::{Context, Poll, Waker};
+use core::future::Future;
 use core::time::Duration;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use rm_core::runtime::AcquireError;
-use rm_process::Unpoisoned as _;
 use thiserror::Error;
 
 use super::census::{Census, CensusHold};
-use super::events::EventCount;
+use super::events::{EventCount, unless};
 use super::rules::ManagerRules;
 use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
@@ -59,15 +56,8 @@ pub(super) struct Presence {
     /// Counts announcements that another node is joining or has left. A node announces either event
     /// by requesting the membership lock in EX mode.
     changes: Arc<EventCount>,
-    departure: Arc<Mutex<LeaveSignal>>,
-}
-
-#[derive(Debug, Default)]
-struct LeaveSignal {
-    has_left: bool,
-    /// The waker of the background task that rewrites the lockspace's incarnation number if the
-    /// number is lost.
-    waker: Option<Waker>,
+    /// Counts one event when this node leaves, which ends the task of [`restore_value`].
+    departure: Arc<EventCount>,
 }
 
 impl Presence {
@@ -124,13 +114,7 @@ impl Presence {
 
 impl Drop for Presence {
     fn drop(&mut self) {
-        let mut departure = lock(&self.departure);
-        departure.has_left = true;
-        let waker = departure.waker.take();
-        drop(departure);
-        if let Some(waker) = waker {
-            waker.wake();
-        }
+        self.departure.record();
     }
 }
 
@@ -138,10 +122,6 @@ impl Drop for Presence {
 /// each node then checks again whether it is the only member.
 pub(super) async fn announce(lock: &DlmLock) {
     drop(lock.lock(Mode::Ex).timeout(TELL).await);
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unpoisoned()
 }
 
 async fn enter(lock: &DlmLock) -> Result<(OwnedGuard, IncarnationId), AcquireError> {
@@ -184,24 +164,16 @@ async fn restore_value(
     lock: DlmLock,
     incarnation: IncarnationId,
     guard: Arc<OwnedGuard>,
-    departure: Arc<Mutex<LeaveSignal>>,
+    departure: Arc<EventCount>,
     changes: Arc<EventCount>,
 ) {
-    loop {
-        let mut wanted = pin!(guard.wanted());
-        let is_in = poll_fn(|cx| match poll_left(&departure, cx) {
-            Poll::Ready(()) => Poll::Ready(false),
-            Poll::Pending => wanted.as_mut().poll(cx).map(|told| told.is_ok()),
-        });
-        if !is_in.await {
-            return;
-        }
+    while let Some(Ok(_)) = unless(departure.exceeds(0), guard.wanted()).await {
         changes.record();
         // This PW request waits behind the joining node's EX request, so its timeout is long enough
         // for the EX request to expire first. If the PW request still fails, the joining node
         // retries.
         let request = async { lock.lock_owned(Mode::Pw).timeout(TELL * 10).await };
-        let Some(writer) = unless_lost(&guard, request).await else {
+        let Some(writer) = unless(guard.lost(), request).await else {
             return;
         };
         if let Ok(writer) = writer
@@ -210,25 +182,4 @@ async fn restore_value(
             drop(writer.set_value(incarnation.to_be_bytes()));
         }
     }
-}
-
-/// Waits for `future`. Returns `None` if `guard` is lost first.
-async fn unless_lost<F: Future>(guard: &OwnedGuard, future: F) -> Option<F::Output> {
-    let (mut lost, mut future) = (pin!(guard.lost()), pin!(future));
-    poll_fn(|cx| match lost.as_mut().poll(cx) {
-        Poll::Ready(_) => Poll::Ready(None),
-        Poll::Pending => future.as_mut().poll(cx).map(Some),
-    })
-    .await
-}
-
-fn poll_left(departure: &Mutex<LeaveSignal>, cx: &Context<'_>) -> Poll<()> {
-    let mut departure = lock(departure);
-    if departure.has_left {
-        return Poll::Ready(());
-    }
-    let before = departure.waker.replace(cx.waker().clone());
-    drop(departure);
-    drop(before);
-    Poll::Pending
 }

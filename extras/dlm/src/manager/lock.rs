@@ -285,34 +285,19 @@ impl ManagedLock {
     /// Records the outcome of a request, conversion or release, and queues a completion notice for
     /// the owner.
     pub(super) fn decided(&self, outcome: StepOutcome) {
-        let StepOutcome {
-            mode,
-            status,
-            flags,
-            value,
-        } = outcome;
         let mut state = self.state();
-        let told = state.machine.decided(mode, status);
+        let told = state.machine.decided(outcome.mode, outcome.status);
         let (owner, callback) = (state.owner.upgrade(), state.machine.callback());
         let member = state.member;
         drop(state);
-        if mode.is_none() {
+        if outcome.mode.is_none() {
             self.forget(owner.as_deref());
         } else if owner.is_none() {
             self.space.orphans().update_mode(self.id);
         }
-        let Some(owner) = owner else { return };
-        if let Some(status) = told {
-            owner.push_notice(
-                member,
-                Notice::Completed(Completion {
-                    lock: self.id,
-                    status,
-                    flags,
-                    value,
-                    callback,
-                }),
-            );
+        if let (Some(owner), Some(status)) = (owner, told) {
+            let outcome = StepOutcome { status, ..outcome };
+            owner.push_notice(member, self.completed(outcome, callback));
         }
     }
 
@@ -344,20 +329,21 @@ impl ManagedLock {
         drop(state);
         self.forget(owner.as_deref());
         let Some(owner) = owner else { return };
-        let lock = self.id;
-        owner.push_notice(
-            member,
-            match told {
-                Some(status) => Notice::Completed(Completion {
-                    lock,
-                    status,
-                    flags: GrantFlags::empty(),
-                    value: None,
-                    callback,
-                }),
-                None => Notice::Lost { lock },
-            },
-        );
+        let notice = match told {
+            Some(status) => self.completed(StepOutcome::of(None, status), callback),
+            None => Notice::Lost { lock: self.id },
+        };
+        owner.push_notice(member, notice);
+    }
+
+    fn completed(&self, outcome: StepOutcome, callback: Callback) -> Notice {
+        Notice::Completed(Completion {
+            lock: self.id,
+            status: outcome.status,
+            flags: outcome.flags,
+            value: outcome.value,
+            callback,
+        })
     }
 
     /// Removes a released or lost lock from its owner's locks or, if it has no owner, from the

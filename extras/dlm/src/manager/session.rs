@@ -46,12 +46,8 @@ struct GroupMember {
 impl Drop for GroupMember {
     fn drop(&mut self) {
         self.owner.state().queues.remove(&self.id);
-        for lock in self
-            .owner
-            .locks()
-            .iter()
-            .filter(|lock| lock.held().is_none())
-        {
+        let locks = self.owner.locks();
+        for lock in locks.iter().filter(|lock| lock.held().is_none()) {
             // The lock rejects the cancel if another member made the pending call.
             let _ = lock.unlock(self.id, Unlock::cancel());
         }

@@ -197,12 +197,8 @@ impl Manager {
         let lock = |end: &[u8]| DlmLock::new(&self.node.domain, [name, end].concat());
         let (presence, incarnation, task) =
             Presence::enter(lock(b"/"), lock(b"/hosts"), self.node.rules).await?;
-        let space = Arc::new(Space::new(
-            Arc::clone(&self.node),
-            name,
-            incarnation,
-            presence,
-        ));
+        let node = Arc::clone(&self.node);
+        let space = Arc::new(Space::new(node, name, incarnation, presence));
         self.node.add_space(&space);
         let watched = Arc::downgrade(&space);
         space.spawn(async move {
@@ -489,10 +485,8 @@ impl Space {
     /// Returns the cluster-wide lock that represents `name` in this lockspace.
     pub(super) fn resource(&self, name: &[u8]) -> DlmLock {
         let incarnation = format!("/{:x}/", self.incarnation);
-        DlmLock::new(
-            &self.node.domain,
-            [&self.name, incarnation.as_bytes(), name].concat(),
-        )
+        let name = [&self.name, incarnation.as_bytes(), name].concat();
+        DlmLock::new(self.domain(), name)
     }
 
     /// Returns the lock that a node holds for as long as it has any lock or request on `name`.

@@ -329,11 +329,8 @@ impl<S: Storage> ServerTransition<'_, S> {
                 .commit(&record, &own_part.unwrap_or_default(), &seen);
             self.report_outcome(transaction, Outcome::Committed(version, seen));
         }
-        for server in request
-            .parts
-            .keys()
-            .filter(|server| !record.owed.contains(server))
-        {
+        let servers = request.parts.keys();
+        for server in servers.filter(|server| !record.owed.contains(server)) {
             self.server.open.remove(&(*server, attempt));
         }
         if !record.owed.is_empty() {

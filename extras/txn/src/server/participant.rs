@@ -59,11 +59,8 @@ impl<S: Storage> ServerTransition<'_, S> {
         }
         *known = over;
         let mut is_any = false;
-        while let Some(&(server, attempt, transaction)) = self
-            .server
-            .done
-            .range((coordinator, Attempt::default(), FIRST)..)
-            .next()
+        let first = (coordinator, Attempt::default(), FIRST);
+        while let Some(&(server, attempt, transaction)) = self.server.done.range(first..).next()
             && server == coordinator
             && attempt < over
         {

@@ -34,23 +34,15 @@ pub(super) struct NameUse<'a> {
 
 impl<'a> NameUse<'a> {
     pub(super) fn new(table: &'a NameTable, name: &'a [u8]) -> Self {
-        table
-            .0
-            .lock()
-            .unpoisoned()
-            .entry(name.into())
-            .or_default()
-            .locks += 1;
+        let mut names = table.0.lock().unpoisoned();
+        names.entry(name.into()).or_default().locks += 1;
         Self { table, name }
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut NameState) -> T) -> T {
         let mut names = self.table.0.lock().unpoisoned();
-        access(
-            names
-                .get_mut(self.name)
-                .expect("a name stays in the table while it is used"),
-        )
+        let state = names.get_mut(self.name);
+        access(state.expect("a name stays in the table while it is used"))
     }
 
     /// Returns `true` if this node's reference allows it to grant `mode`.

@@ -133,10 +133,8 @@ impl LinuxCall<'_> {
                 (Transfer::Write, None) | (Transfer::Read | Transfer::Nothing, _) => {}
             }
         }
-        let mut convert = pin!(
-            self.queued_request(mode, Some(FRONT))
-                .submit(&mut state.hold)
-        );
+        let request = self.queued_request(mode, Some(FRONT));
+        let mut convert = pin!(request.submit(&mut state.hold));
         poll_fn(|cx| {
             let poll = convert.as_mut().poll(cx);
             drop(extra.take());
@@ -161,10 +159,8 @@ impl LinuxCall<'_> {
         // The driver limits the duration of a `NOQUEUE` call.
         let tries = if may_wait { TRIES_MAX } else { u32::MAX };
         let request = self.try_request(mode, position);
-        match request
-            .decide(self.lock.space(), &mut state.hold, tries)
-            .await
-        {
+        let space = self.lock.space();
+        match request.decide(space, &mut state.hold, tries).await {
             Err(AcquireError::Unavailable) if may_wait => Ok(false),
             outcome => outcome,
         }
@@ -210,10 +206,8 @@ impl LinuxCall<'_> {
             self.lock.demoted();
             state.mode = Some(Mode::Nl);
             state.flags |= GrantFlags::DEMOTED;
-            return Ok(state
-                .hold
-                .as_mut()
-                .map(|hold| hold.split(self.resource.capital())));
+            let hold = state.hold.as_mut();
+            return Ok(hold.map(|hold| hold.split(self.resource.capital())));
         }
         if self.has(Flags::NODLCKWT) {
             return Ok(None);
