@@ -366,11 +366,11 @@ mod tests {
         let mut sessions = sessions();
         sessions.admit(&hello(1, 1), &anyone(), PeerId(10));
         sessions.admit(&hello(1, 2), &anyone(), PeerId(11));
-        assert!(!sessions.is_newest(incarnation(&hello(1, 1)), PeerId(10)));
-        assert!(sessions.is_newest(incarnation(&hello(1, 2)), PeerId(11)));
-        sessions.remove(incarnation(&hello(1, 1)), PeerId(10));
+        assert!(!sessions.is_newest(hello(1, 1).incarnation(), PeerId(10)));
+        assert!(sessions.is_newest(hello(1, 2).incarnation(), PeerId(11)));
+        sessions.remove(hello(1, 1).incarnation(), PeerId(10));
         assert_eq!(sessions.len(), 1);
-        sessions.remove(incarnation(&hello(1, 2)), PeerId(11));
+        sessions.remove(hello(1, 2).incarnation(), PeerId(11));
         assert!(sessions.is_empty());
     }
 
@@ -401,7 +401,7 @@ mod tests {
             sessions.admit(&hello(3, 1), &other, PeerId(12)),
             Admission::New
         );
-        sessions.remove(incarnation(&hello(1, 1)), PeerId(10));
+        sessions.remove(hello(1, 1).incarnation(), PeerId(10));
         assert_eq!(
             sessions.admit(&hello(4, 1), &greedy, PeerId(13)),
             Admission::New
@@ -472,7 +472,7 @@ mod tests {
             assert!(matches!(answer, Admission::Gone { .. }), "{answer:?}");
         }
         let mut own = hello(1, 3);
-        sessions.remove(incarnation(&own), PeerId(10));
+        sessions.remove(own.incarnation(), PeerId(10));
         (own.reg, own.next_expected) = (OURS, 5);
         let answer = sessions.admit(&own, &anyone(), PeerId(12));
         assert!(matches!(answer, Admission::Gone { .. }), "{answer:?}");
