@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::participant::{ParticipantPart, ParticipantState};
+use super::participant::ParticipantState;
 use super::{Locker, ObjectServer, Reminder, ServerTransition};
 use crate::id::{Attempt, PartId, ServerId, TransactionId, Version};
 use crate::message::{Effect, Say};
@@ -346,12 +346,7 @@ impl<S: Storage> ServerTransition<'_, S> {
         let id = self.server.own_part(transaction);
         match applied {
             Applied::Now => self.release(Locker::Part(id)),
-            Applied::Later => {
-                let state = ParticipantState::Applying;
-                self.server
-                    .guests
-                    .insert(id, ParticipantPart { attempt, state });
-            }
+            Applied::Later => self.set_guest(id, attempt, ParticipantState::Applying),
         }
     }
 

@@ -114,13 +114,15 @@ impl<S: Storage> ServerTransition<'_, S> {
                 return;
             }
         }
-        let state = ParticipantState::Waiting(part);
-        self.server
-            .guests
-            .insert(id, ParticipantPart { attempt, state });
+        self.set_guest(id, attempt, ParticipantState::Waiting(part));
         self.effects
             .push(Effect::Remind(Reminder::Ask(id, attempt)));
         self.ask(Locker::Part(id), wanted);
+    }
+
+    pub(super) fn set_guest(&mut self, id: PartId, attempt: Attempt, state: ParticipantState) {
+        let part = ParticipantPart { attempt, state };
+        self.server.guests.insert(id, part);
     }
 
     /// Returns the first blocker of a new transaction part, or `None` if nothing blocks it. Also
@@ -194,10 +196,7 @@ impl<S: Storage> ServerTransition<'_, S> {
         };
         let say = match verdict.and_then(|()| self.evaluate(part)) {
             Ok((part, seen)) => {
-                let state = ParticipantState::Prepared;
-                self.server
-                    .guests
-                    .insert(id, ParticipantPart { attempt, state });
+                self.set_guest(id, attempt, ParticipantState::Prepared);
                 self.storage.prepare(id, attempt, &part);
                 self.locked(seen)
             }

@@ -316,8 +316,7 @@ impl DomainContext {
         fx: &mut Effects<T>,
     ) {
         let moved = self.tally.count(fx);
-        let (type_id, type_name) = T::identity(capital);
-        self.hot_keys.count(type_id, type_name, key, moved);
+        self.hot_keys.count(T::identity(capital), key, moved);
     }
 
     pub(super) fn is_shut(&self) -> bool {

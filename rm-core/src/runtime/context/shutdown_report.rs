@@ -172,29 +172,3 @@ pub(in crate::runtime) trait Draining: Send + Sync {
     /// Ends the shutdown because no more credit will be returned.
     fn stop(&self);
 }
-
-/// A domain's graceful shutdowns in progress. A shutdown stays in the list until it has ended and
-/// has notified all its resources.
-#[derive(Default)]
-pub(in crate::runtime) struct Drains(Mutex<Vec<Arc<dyn Draining>>>);
-
-impl Drains {
-    pub(crate) fn add(&self, drain: Arc<dyn Draining>) {
-        self.0.lock().push(drain);
-    }
-
-    /// Removes the shutdown at the address `ended`.
-    pub(crate) fn remove<D>(&self, ended: *const D) {
-        let mut drains = self.0.lock();
-        drains.retain(|drain| Arc::as_ptr(drain).cast::<D>() != ended);
-    }
-
-    /// Stops all graceful shutdowns because the node was shut down.
-    pub(crate) fn stop_all(&self) {
-        // Release the lock first, because a stopped shutdown removes itself from this list.
-        let all = core::mem::take(&mut *self.0.lock());
-        for drain in all {
-            drain.stop();
-        }
-    }
-}

@@ -11,27 +11,33 @@ pub(in crate::runtime) trait Due: Send + Sync {
     fn on_due(&self, now: Time);
 }
 
-/// A domain's scheduled jobs. This list keeps them alive, because the timer holds only weak
+/// A list that keeps a domain's jobs or graceful shutdowns alive, because the timer holds only weak
 /// references.
-#[derive(Default)]
-pub(in crate::runtime) struct Jobs(Mutex<Vec<Arc<dyn Due>>>);
+pub(in crate::runtime) struct KeptAlive<T: ?Sized>(Mutex<Vec<Arc<T>>>);
 
-impl Jobs {
-    pub(crate) fn add(&self, job: Arc<dyn Due>) {
-        self.0.lock().push(job);
+impl<T: ?Sized> KeptAlive<T> {
+    pub(crate) fn new() -> Self {
+        Self(Mutex::default())
     }
 
-    /// Removes the job at the address `done`.
-    pub(crate) fn remove<D>(&self, done: *const D) {
-        let mut jobs = self.0.lock();
-        let index = jobs
-            .iter()
-            .position(|job| Arc::as_ptr(job).cast::<D>() == done);
-        let removed = index.map(|index| jobs.swap_remove(index));
+    pub(crate) fn add(&self, item: Arc<T>) {
+        self.0.lock().push(item);
+    }
 
-        // Drop the job after releasing the lock.
-        drop(jobs);
+    /// Removes the item at the address `done`.
+    pub(crate) fn remove<D>(&self, done: &D) {
+        let mut items = self.0.lock();
+        let is_done = |item: &Arc<T>| core::ptr::addr_eq(Arc::as_ptr(item), done);
+        let index = items.iter().position(is_done);
+        let removed = index.map(|index| items.remove(index));
+
+        // Drop the item after releasing the lock.
+        drop(items);
         drop(removed);
+    }
+
+    pub(crate) fn take_all(&self) -> Vec<Arc<T>> {
+        core::mem::take(&mut *self.0.lock())
     }
 }
 

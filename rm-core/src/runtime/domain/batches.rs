@@ -79,7 +79,8 @@ impl Domain {
 
         // The timer holds only a weak reference, so the domain must keep the job alive.
         let context = self.context();
-        self.jobs().add(Arc::clone(&scheduled) as Arc<dyn Due>);
+        let jobs = &self.types().jobs;
+        jobs.add(Arc::clone(&scheduled) as Arc<dyn Due>);
         scheduled.arm(pause, context);
     }
 }
@@ -117,7 +118,7 @@ impl Due for Scheduled {
         let context = domain.context();
         match (self.job)(&domain) {
             BatchProgress::More => self.arm(PAUSE, context),
-            BatchProgress::Done => domain.jobs().remove(&raw const *self),
+            BatchProgress::Done => domain.types().jobs.remove(self),
         }
     }
 }

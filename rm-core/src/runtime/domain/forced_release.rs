@@ -20,7 +20,7 @@ use super::{Domain, Driver};
 use crate::command::Force;
 use crate::id::{ResourceKey, TypeId};
 use crate::resource::ResourceType;
-use crate::runtime::resource::loans::Lent;
+use crate::runtime::resource::forced_release::Lent;
 
 impl Domain {
     /// Revokes the loans of a resource, even if they are in use. `reason` describes who is revoking

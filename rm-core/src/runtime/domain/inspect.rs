@@ -263,16 +263,16 @@ impl<T: ResourceType> AnyInspect for Table<T> {
         is_visible: &Visible<'_>,
     ) {
         // Skip compacted (idle) resources, which have no waiters.
-        self.each_awake(|resource| {
+        for resource in self.awake_resources() {
             let key = resource.key();
             if !key.as_bytes().starts_with(prefix) || !is_visible(self.kind_id(), key) {
-                return;
+                continue;
             }
 
             resource.with_owner(|owner| {
                 let requests = owner.waiting().filter(is_request);
                 for waiting in requests.filter(|waiting| !waiting.is_standby()) {
-                    let entry = waiting_entry(resource, &waiting, longest.now, names);
+                    let entry = waiting_entry(&resource, &waiting, longest.now, names);
                     longest.add(LongWait {
                         type_id: self.kind_id(),
                         type_name: self.kind_name().into(),
@@ -287,7 +287,7 @@ impl<T: ResourceType> AnyInspect for Table<T> {
                     });
                 }
             });
-        });
+        }
     }
 
     fn show(
@@ -385,23 +385,16 @@ fn view<T: ResourceType>(
     let reserved = loans.len().min(ENTRIES_RESERVED) + requests().take(ENTRIES_RESERVED).count();
     for (token, hold) in holds.into_iter().take(ENTRIES_MAX - reserved) {
         let details = details(token);
+        let (node, note) = (context.name.clone(), hold.note.as_ref());
         entries.push(Entry {
             guards: details.guards,
             transaction: details.transaction,
             amount: describe_amount::<T>(&owner.level_held(&hold.credit)),
-            label: hold
-                .note
-                .as_ref()
-                .map_or_else(String::new, |note| note.label.clone()),
+            label: note.map_or_else(String::new, |note| note.label.clone()),
             age: now.since(hold.since),
             fence: Some(hold.fence),
             wanted_by: graph.wanting(token),
-            ..Entry::new(
-                EntryKind::Holds,
-                context.name.clone(),
-                own_node,
-                mode(&hold.credit),
-            )
+            ..Entry::new(EntryKind::Holds, node, own_node, mode(&hold.credit))
         });
     }
 

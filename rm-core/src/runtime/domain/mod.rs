@@ -31,8 +31,8 @@ use rm_process::Process;
 use super::context::eviction::CacheBudget;
 use super::context::exit_delay::ExitDelay;
 use super::context::release_reasons::Reasons;
-use super::context::shutdown_report::{AnnouncedDrains, Drains, ShutDownTypes};
-use super::context::timers::Jobs;
+use super::context::shutdown_report::{AnnouncedDrains, Draining, ShutDownTypes};
+use super::context::timers::{Due, KeptAlive};
 use super::context::{DomainContext, UnresponsiveDebtors};
 use super::error::AcquireError;
 use super::host::Host;
@@ -113,9 +113,9 @@ struct Tables {
     /// The check of each custom type. All nodes agree on the `Level` of a built-in type.
     level_checks: BTreeMap<TypeId, LevelCheck>,
     context: Arc<DomainContext>,
-    drains: Drains,
+    drains: KeptAlive<dyn Draining>,
     /// The batch jobs in progress.
-    jobs: Jobs,
+    jobs: KeptAlive<dyn Due>,
     /// Whether any reference still keeps the domain in use.
     is_used: AtomicBool,
 }
@@ -170,7 +170,7 @@ impl WeakDomain {
     }
 
     /// Calls `visit` with the pending graceful shutdowns, even if the domain is no longer in use.
-    pub(super) fn with_drains(&self, visit: impl FnOnce(&DomainContext, &Drains)) {
+    pub(super) fn with_drains(&self, visit: impl FnOnce(&DomainContext, &KeptAlive<dyn Draining>)) {
         if let Some(types) = self.types.upgrade() {
             visit(&types.context, &types.drains);
         }
@@ -278,8 +278,8 @@ impl Domain {
             tables: BTreeMap::new(),
             level_checks: BTreeMap::new(),
             context: Arc::new(context),
-            drains: Drains::default(),
-            jobs: Jobs::default(),
+            drains: KeptAlive::new(),
+            jobs: KeptAlive::new(),
             is_used: AtomicBool::new(true),
         });
         Self(Reference::User(Arc::new(User { types })))
@@ -353,16 +353,6 @@ impl Domain {
         Driver::of(self).resource_of(T::ID, key)
     }
 
-    /// Returns the graceful shutdowns in progress.
-    pub(super) fn drains(&self) -> &Drains {
-        &self.types().drains
-    }
-
-    /// Returns the batch jobs in progress.
-    pub(super) fn jobs(&self) -> &Jobs {
-        &self.types().jobs
-    }
-
     /// Returns the cluster view that this debtor uses for routing, if any.
     #[must_use]
     pub fn view(&self) -> Option<Arc<View>> {
@@ -385,7 +375,9 @@ impl Domain {
         self.broadcast(NodeEvent::ShutDown);
 
         // No more credit will be returned, so graceful shutdowns cannot complete.
-        self.drains().stop_all();
+        for drain in self.types().drains.take_all() {
+            drain.stop();
+        }
     }
 
     /// Returns the earliest deadline of a request or a job, ignoring leases.

@@ -303,7 +303,7 @@ impl DrainProgress {
             if let Some(armed) = armed {
                 context.timers.remove(armed);
             }
-            drains.remove(&raw const *self);
+            drains.remove(self);
         });
     }
 }
@@ -401,7 +401,8 @@ impl Domain {
             return shutdown;
         }
 
-        self.drains().add(Arc::clone(&drain) as Arc<dyn Draining>);
+        let drains = &self.types().drains;
+        drains.add(Arc::clone(&drain) as Arc<dyn Draining>);
         if stage == ShutdownStage::Announced {
             context.announced_drains.add(drain.own.clone());
         }

@@ -223,10 +223,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
     /// resource's mutex.
     #[inline(never)]
     fn poll_with_mutex(&mut self, cx: &Context<'_>) -> Poll<Outcome<T, R>> {
-        let resource = self
-            .resource
-            .as_deref()
-            .expect("a finished future is not polled again");
+        let resource = self.resource.as_deref();
+        let resource = resource.expect("a finished future is not polled again");
 
         // A forked child may have inherited the mutex in the locked state.
         if resource.is_inherited() {
@@ -303,10 +301,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
 
     /// Submits the request to the resource. Returns `None` if the request has to wait.
     fn start(&mut self, cx: &Context<'_>) -> Option<Resolution> {
-        let resource = self
-            .resource
-            .as_deref()
-            .expect("an unfinished request has its resource");
+        let resource = self.resource.as_deref();
+        let resource = resource.expect("an unfinished request has its resource");
 
         let (telemetry, trace) = RequestTelemetry::acquire(resource, &self.ask);
         let extras = self.extras.as_deref();
@@ -355,18 +351,14 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
 
     /// Reports the outcome to the monitor and the telemetry, and returns the hold or the error.
     fn finish(&mut self, resolution: Resolution) -> Outcome<T, R> {
-        let Resolution {
-            outcome,
-            waited,
-            released_by,
-            telemetry,
-        } = resolution;
+        let (waited, telemetry) = (resolution.waited, resolution.telemetry);
 
-        match outcome {
+        match resolution.outcome {
             Ok((hold_key, fence)) => {
                 let held = self.hold(hold_key, fence);
                 if let Some(telemetry) = telemetry {
-                    telemetry.on_granted(&held.resource, waited, fence, released_by.as_deref());
+                    let released_by = resolution.released_by.as_deref();
+                    telemetry.on_granted(&held.resource, waited, fence, released_by);
                 }
                 Ok(held)
             }

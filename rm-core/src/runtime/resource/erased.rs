@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Resource;
 use super::deadlocks::AnyWaits;
-use super::loans::Lent;
+use super::forced_release::Lent;
 use crate::command::Force;
 use crate::id::{LoanId, PeerId, Stamp};
 use crate::inspect::HoldState;

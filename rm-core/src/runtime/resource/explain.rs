@@ -71,10 +71,9 @@ impl<T: ResourceType> Resource<T> {
                 ahead,
             },
             Denied::WouldDeadlock { mut blockers } => {
-                let is_cycle = blockers
-                    .iter()
-                    .any(|blocker| blocker.is(DenialCause::Cycle));
-                blockers.retain(|blocker| !blocker.is(DenialCause::Cycle));
+                let marks_cycle = |blocker: &Blocker| blocker.is(DenialCause::Cycle);
+                let is_cycle = blockers.iter().any(marks_cycle);
+                blockers.retain(|blocker| !marks_cycle(blocker));
 
                 let mut holders = named(blockers);
                 if !is_cycle {

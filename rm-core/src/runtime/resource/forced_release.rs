@@ -4,9 +4,30 @@ use std::sync::Arc;
 
 use super::Resource;
 use crate::access::Forbidden;
-use crate::id::PeerId;
+use crate::id::{LoanId, PeerId};
+use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::runtime::host::check_level;
+
+/// The loans of one resource, and the node's own holds on it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Lent {
+    /// The debtor and ID of each loan.
+    pub loans: Vec<(PeerId, Option<LoanId>)>,
+    /// The number of holds in this process.
+    pub own_holds: usize,
+}
+
+impl Lent {
+    pub(in crate::runtime) fn of<T: ResourceType>(owner: &Owner<T>) -> Self {
+        let loans = owner.loans();
+        Self {
+            loans: loans.map(|(peer, _)| (peer, owner.loan_id(peer))).collect(),
+            own_holds: owner.holds().count(),
+        }
+    }
+}
 
 impl<T: ResourceType> Resource<T> {
     /// Gives up the borrowed credit, as if the creditor had revoked it for `reason`.

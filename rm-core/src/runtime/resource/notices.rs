@@ -102,28 +102,21 @@ impl<T: ResourceType> Resource<T> {
 
     /// Returns `true` if a request is waiting for the hold.
     pub(in crate::runtime) fn is_wanted(&self, hold_key: HoldKey) -> bool {
-        if self.is_inherited() {
-            return false;
-        }
-
-        let inner = self.lock();
-        let hold = inner.owner.hold(inner.token(hold_key));
-        let is_wanted = hold.is_some_and(Hold::is_wanted);
-        self.unlock(inner);
-        is_wanted
+        self.read_hold(hold_key, Hold::is_wanted).unwrap_or(false)
     }
 
     /// Returns the part of the hold that requests are waiting for.
     pub(in crate::runtime) fn wanted_credit(&self, hold_key: HoldKey) -> T::Credit {
-        if self.is_inherited() {
-            return T::Credit::empty();
-        }
+        let wanted = self.read_hold(hold_key, Hold::wanted_credit);
+        wanted.unwrap_or_else(T::Credit::empty)
+    }
 
-        let inner = self.lock();
-        let hold = inner.owner.hold(inner.token(hold_key));
-        let wanted = hold.map_or_else(T::Credit::empty, Hold::wanted_credit);
-        self.unlock(inner);
-        wanted
+    /// Applies `read` to a hold. Returns `None` if the hold is lost or inherited.
+    fn read_hold<R>(&self, hold_key: HoldKey, read: fn(&Hold<T::Credit>) -> R) -> Option<R> {
+        if self.is_inherited() {
+            return None;
+        }
+        self.locked(|inner| inner.owner.hold(inner.token(hold_key)).map(read))
     }
 
     /// Returns the known waiters, and registers `waker` to be woken when they change.

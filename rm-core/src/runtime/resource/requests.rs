@@ -89,7 +89,7 @@ impl<T: ResourceType> Resource<T> {
         };
 
         let transition = self.ready_to_ask(self.begin(inner, clock));
-        self.start_in(transition, ask, PartOf::default(), waker)
+        self.start_in(transition, ask, None, None, waker)
     }
 
     /// Submits a request to the resource's state machine.
@@ -100,8 +100,7 @@ impl<T: ResourceType> Resource<T> {
         transaction: Option<&LockTransaction>,
         waker: &Waker,
     ) -> Started {
-        let part_of = PartOf { trace, transaction };
-        self.start_in(self.enter_to_ask(), ask, part_of, waker)
+        self.start_in(self.enter_to_ask(), ask, trace, transaction, waker)
     }
 
     /// Submits a request within `transition`, and then ends the transition.
@@ -110,7 +109,8 @@ impl<T: ResourceType> Resource<T> {
         &self,
         mut transition: Transition<'_, T>,
         ask: &Ask<T::Level>,
-        PartOf { trace, transaction }: PartOf<'_>,
+        trace: Option<TraceContext>,
+        transaction: Option<&LockTransaction>,
         waker: &Waker,
     ) -> Started {
         let now = transition.now;
@@ -403,13 +403,6 @@ impl<T: ResourceType> ResourceState<T> {
             released_by: self.slots.take_released_by(token),
         })
     }
-}
-
-/// The distributed trace and the lock transaction that a request belongs to.
-#[derive(Default)]
-struct PartOf<'a> {
-    trace: Option<TraceContext>,
-    transaction: Option<&'a LockTransaction>,
 }
 
 /// The immediate result of submitting a request, determined before the lock is released.

@@ -31,6 +31,9 @@ use crate::inspect::HotResource;
 /// The number of resources that are tracked at a time.
 const SLOTS: usize = 256;
 
+/// The ID and the name of a resource type.
+type TypeIdentity = (TypeId, &'static str);
+
 /// The credit transfers caused by one input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::runtime) struct Moved {
@@ -73,20 +76,14 @@ struct CountedResource {
 
 impl HotKeys {
     /// Counts credit transfers for a resource.
-    pub(crate) fn count(
-        &self,
-        type_id: TypeId,
-        type_name: &'static str,
-        key: &ResourceKey,
-        moved: Moved,
-    ) {
+    pub(crate) fn count(&self, identity: TypeIdentity, key: &ResourceKey, moved: Moved) {
         if moved == Moved::default() {
             return;
         }
 
         // The caller holds a resource's or a shard's lock, so skip the count instead of waiting.
         if let Ok(mut sketch) = self.0.try_lock() {
-            sketch.count(type_id, type_name, key, moved);
+            sketch.count(identity, key, moved);
         }
     }
 
@@ -114,7 +111,7 @@ impl HotKeys {
 }
 
 impl Sketch {
-    fn count(&mut self, type_id: TypeId, type_name: &'static str, key: &ResourceKey, moved: Moved) {
+    fn count(&mut self, (type_id, type_name): TypeIdentity, key: &ResourceKey, moved: Moved) {
         let hash = key.hash() ^ u64::from(type_id.0);
         let is_same = |counted: &CountedResource| {
             counted.hash == hash && counted.type_id == type_id && counted.key == *key

@@ -157,20 +157,16 @@ impl<T: ResourceType> AnyTable for Table<T> {
     }
 
     fn holds_over(&self, peer: PeerId) -> u64 {
-        let mut holds = 0;
         // Only a resource that is still allocated can have holds, although its state may be
         // compact.
-        self.each_live(|resource| holds += resource.holds_over(peer));
-        holds
+        let resources = self.live_resources();
+        resources.map(|resource| resource.holds_over(peer)).sum()
     }
 
     fn find_hold_over(&self, peer: PeerId) -> Option<Weak<dyn Connect>> {
-        self.shards.iter().find_map(|shard| {
-            let live = shard.lock().live();
-            let held = live.iter().find(|resource| resource.holds_over(peer) > 0)?;
-            let held: Weak<Resource<T>> = Arc::downgrade(held);
-            Some(held as Weak<dyn Connect>)
-        })
+        let mut resources = self.live_resources();
+        let held = resources.find(|resource| resource.holds_over(peer) > 0)?;
+        Some(Arc::<Resource<T>>::downgrade(&held))
     }
 
     fn on_debtor_down(&self, shard: usize, peer: PeerId) -> usize {
@@ -204,14 +200,14 @@ impl<T: ResourceType> AnyTable for Table<T> {
     }
 
     fn list_shutdown_blockers(&self, key: Option<&ResourceKey>, report: &mut ShutdownReport) {
-        let mut add = |resource: &Arc<Resource<T>>| {
+        let add = |resource: Arc<Resource<T>>| {
             resource.with_owner(|owner| resource.list_shutdown_blockers(owner, report));
         };
 
         match key {
-            Some(key) => self.find(key).iter().for_each(add),
+            Some(key) => self.find(key).into_iter().for_each(add),
             // A resource that is shutting down is never compacted.
-            None => self.each_live(&mut add),
+            None => self.live_resources().for_each(add),
         }
     }
 
@@ -228,18 +224,14 @@ impl<T: ResourceType> AnyTable for Table<T> {
         match of {
             Some(debtor) => self.each_awaited_by(debtor, &mut count),
             // Compact ledgers have no waiters.
-            None => self.each_awake(&mut count),
+            None => self.awake_resources().for_each(|resource| count(&resource)),
         }
         wants
     }
 
     fn has_waiters(&self) -> bool {
-        let mut has_waiters = false;
-        self.each_awake(|resource| {
-            has_waiters =
-                has_waiters || resource.with_owner(|owner| owner.waiting().next().is_some());
-        });
-        has_waiters
+        let mut resources = self.awake_resources();
+        resources.any(|resource| resource.with_owner(|owner| owner.waiting().next().is_some()))
     }
 
     fn doubt_values(&self) {
@@ -248,13 +240,13 @@ impl<T: ResourceType> AnyTable for Table<T> {
             shard.lock().numbers.is_doubtful = true;
         }
 
-        self.each_live(|resource| {
+        for resource in self.live_resources() {
             resource.lend(|owner, _, _| {
                 if owner.is_root() && owner.value().is_none() {
                     owner.doubt_value();
                 }
             });
-        });
+        }
     }
 
     fn return_values(&self) {
@@ -262,21 +254,20 @@ impl<T: ResourceType> AnyTable for Table<T> {
 
         // On a debtor, a resource that has a written value is never compacted. An unknown value
         // need not be returned, because the creditor assumes it when the session ends.
-        self.each_awake(|resource| {
+        for resource in self.awake_resources() {
             let bytes = resource.unreturned_bytes();
             let weight = bytes.map(|bytes| bytes + RETURNED_VALUE_WEIGHT);
             if let Some(remaining) = weight.and_then(|weight| bytes_left.checked_sub(weight)) {
                 bytes_left = remaining;
                 resource.return_spare();
             }
-        });
+        }
     }
 
     fn needs_epoch(&self) -> bool {
-        let mut needs = false;
         // Skip compacted resources, which never need a new epoch for more fencing tokens.
-        self.each_awake(|resource| needs |= resource.with_owner(Owner::needs_epoch));
-        needs
+        let mut resources = self.awake_resources();
+        resources.any(|resource| resource.with_owner(Owner::needs_epoch))
     }
 
     fn sweep(&self) -> bool {

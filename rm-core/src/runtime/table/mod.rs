@@ -131,7 +131,7 @@ impl<T: ResourceType> Table<T> {
     /// has been reached.
     pub(super) fn resource(&self, key: &ResourceKey) -> Option<Arc<Resource<T>>> {
         let limit = self.context.resources_max as u64;
-        let resource = self.resource_within(key, limit, &[], || true).ok();
+        let resource = self.resource_within(key, limit, &[], || Ok(())).ok();
         if resource.is_none() {
             self.warn_of_limit(None, ResourceLimit::Table);
         }
@@ -145,18 +145,18 @@ impl<T: ResourceType> Table<T> {
         key: &ResourceKey,
         debtors: &[PeerId],
     ) -> Option<Arc<Resource<T>>> {
-        self.resource_within(key, u64::MAX, debtors, || true).ok()
+        self.resource_within(key, u64::MAX, debtors, || Ok(())).ok()
     }
 
-    /// Returns the resource `key`. A missing resource is created if `may_create` returns `true` and
-    /// there are fewer than `limit` resources. Also adds the resource to the debtor index for each
-    /// of `debtors`.
+    /// Returns the resource `key`. A missing resource is created if `may_create` succeeds and there
+    /// are fewer than `limit` resources. Also adds the resource to the debtor index for each of
+    /// `debtors`.
     fn resource_within(
         &self,
         key: &ResourceKey,
         limit: u64,
         debtors: &[PeerId],
-        may_create: impl FnOnce() -> bool,
+        may_create: impl FnOnce() -> Result<(), NoResource>,
     ) -> Result<Arc<Resource<T>>, NoResource> {
         let shard = self.shard(key);
         let mut locked = shard.lock();
@@ -167,9 +167,7 @@ impl<T: ResourceType> Table<T> {
             return Ok(resource);
         }
 
-        if !may_create() {
-            return Err(NoResource::StaleMessage);
-        }
+        may_create()?;
         // Relaxed: slightly exceeding the limit is harmless.
         if self.count.load(Ordering::Relaxed) >= limit {
             return Err(NoResource::LimitReached(ResourceLimit::Table));
@@ -382,21 +380,14 @@ impl<T: ResourceType> Table<T> {
         shard.find(key).map(|entry| self.wake(entry, view_epoch))
     }
 
-    /// Calls `f` for every live (allocated) resource, without holding a shard's lock.
-    pub(super) fn each_live(&self, mut f: impl FnMut(&Arc<Resource<T>>)) {
-        for shard in &self.shards {
-            let live = shard.lock().live();
-            live.iter().for_each(&mut f);
-        }
+    /// Returns every live (allocated) resource. No shard is locked between two items.
+    fn live_resources(&self) -> impl Iterator<Item = Arc<Resource<T>>> {
+        self.shards.iter().flat_map(|shard| shard.lock().live())
     }
 
-    /// Like `each_live`, but skips resources with a compact ledger, which have no waiters.
-    pub(super) fn each_awake(&self, mut f: impl FnMut(&Arc<Resource<T>>)) {
-        self.each_live(|resource| {
-            if resource.is_awake() {
-                f(resource);
-            }
-        });
+    /// Like `live_resources`, but skips resources with a compact ledger, which have no waiters.
+    pub(super) fn awake_resources(&self) -> impl Iterator<Item = Arc<Resource<T>>> {
+        self.live_resources().filter(|resource| resource.is_awake())
     }
 
     /// Calls `f` for every resource. The shard's lock is held during calls for compact resources,
@@ -458,34 +449,26 @@ impl<T: ResourceType> Table<T> {
             has_capacity
         };
 
-        let limit = self.value_for(ResourceLimit::Table, item);
-        let debtors = if is_from_debtor { &[from][..] } else { &[] };
-        let find = |is_over_quota: &Cell<bool>| {
-            self.resource_within(&item.key, limit, debtors, || {
-                let needs_resource = self.creates_resource(item);
-                is_over_quota.set(needs_resource && is_from_debtor && !take_quota());
-                is_created.set(needs_resource && !is_over_quota.get());
-                is_created.get()
-            })
+        let over_quota = NoResource::LimitReached(ResourceLimit::Quota);
+        let may_create = || {
+            if !self.creates_resource(item) {
+                return Err(NoResource::StaleMessage);
+            }
+            if is_from_debtor && !take_quota() {
+                return Err(over_quota);
+            }
+            is_created.set(true);
+            Ok(())
         };
 
-        let is_over_quota = Cell::new(false);
-        let found = find(&is_over_quota);
-        if !is_over_quota.get() {
-            return found;
-        }
+        let limit = self.value_for(ResourceLimit::Table, item);
+        let debtors = if is_from_debtor { &[from][..] } else { &[] };
+        let find = || self.resource_within(&item.key, limit, debtors, may_create);
 
-        // A quota counts only an upper bound, so the debtor may be below its limit after all.
-        if !self.recount_quota(from) {
-            return Err(NoResource::LimitReached(ResourceLimit::Quota));
-        }
-
-        is_over_quota.set(false);
-        let found = find(&is_over_quota);
-        if is_over_quota.get() {
-            Err(NoResource::LimitReached(ResourceLimit::Quota))
-        } else {
-            found
+        match find() {
+            // A quota counts only an upper bound, so the debtor may be below its limit after all.
+            Err(why) if why == over_quota && self.recount_quota(from) => find(),
+            found => found,
         }
     }
 

@@ -491,13 +491,9 @@ impl<T: ResourceType> Table<T> {
             }
 
             let is_unused = usage.used != Use::Now;
-            (
-                is_unused && owner.is_idle() && may_evict(),
-                (is_unused && owner.is_cheap_to_compact())
-                    .then(|| owner.compact())
-                    .flatten(),
-                *age,
-            )
+            let is_idle = is_unused && owner.is_idle() && may_evict();
+            let compact = (is_unused && owner.is_cheap_to_compact()).then(|| owner.compact());
+            (is_idle, compact.flatten(), *age)
         });
 
         if is_idle {
