@@ -183,8 +183,8 @@ pub(super) fn on_deadlock(kind: &'static str, victim: &Link, cycle: &Cycle) {
     );
 }
 
-/// Emits the event for a recall that was sent or received. `steps` is the number of waiting requests
-/// that the recall serves, and `waiter` is the oldest of them.
+/// Emits the event for a recall that was sent or received. `steps` is the number of waiting
+/// requests that the recall serves, and `waiter` is the oldest of them.
 pub(super) fn on_recall(
     kind: &'static str,
     key: &ResourceKey,

@@ -38,14 +38,12 @@ impl OrphanedLocks {
         let id = owned.lock.id();
         let key: OrphanKey = (owned.lock.name().into(), owned.lock.held(), self.added);
         self.by_name.insert(key.clone(), id);
-        self.by_id.insert(
-            id,
-            OrphanLock {
-                key,
-                process,
-                owned,
-            },
-        );
+        let orphan = OrphanLock {
+            key,
+            process,
+            owned,
+        };
+        self.by_id.insert(id, orphan);
     }
 
     /// Records the mode of a lock whose conversion has ended after its owner's exit.

@@ -106,8 +106,8 @@ impl Domain {
         }
         longest.trim();
 
-        // Filter after releasing the lock on the table of busiest resources, because `is_visible` may
-        // be slow.
+        // Filter after releasing the lock on the table of busiest resources, because `is_visible`
+        // may be slow.
         let mut hot = context.hot_keys.hottest(prefix);
         hot.retain(|resource| is_visible(resource.type_id, &resource.key));
         hot.truncate(limit);

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use super::{Domain, Driver};
 use crate::id::{LoanId, PeerId, ResourceKey, TypeId};
 use crate::item::Item;
-use crate::runtime::routing::routes::{CreditorLink, LeaseReview};
+use crate::runtime::routing::routes::LeaseReview;
 use crate::runtime::settings::Role;
 use crate::time::Time;
 
@@ -86,10 +86,8 @@ impl Driver<'_> {
         let upstream_deadline = {
             let leases = routes.leases();
             let limiting = leases.clone().filter(|link| link.onward.may_reach(debtor));
-            limiting
-                .map(lease_deadline)
-                .min()
-                .or_else(|| leases.map(lease_deadline).max())
+            let earliest = limiting.map(|link| link.valid_until()).min();
+            earliest.or_else(|| leases.map(|link| link.valid_until()).max())
         };
         let now = self.context().host.now();
         let deadline = upstream_deadline
@@ -150,15 +148,12 @@ impl Driver<'_> {
         let mut routes = self.context().routes();
         let now = self.context().host.now();
         let promised = routes.promised;
-        let longest = routes
-            .leases()
-            .map(lease_deadline)
-            .max()
-            .unwrap_or(Time::ZERO);
+        let deadlines = routes.leases().map(|link| link.valid_until());
+        let longest = deadlines.max().unwrap_or(Time::ZERO);
 
         let mut affected = Vec::new();
         for link in routes.leases() {
-            let lags = lease_deadline(link).since(now) < longest.since(now) / 2;
+            let lags = link.valid_until().since(now) < longest.since(now) / 2;
             let is_at_risk = lags || link.onward.is_stopped();
             if is_at_risk {
                 link.onward.set_withheld(true);
@@ -167,7 +162,7 @@ impl Driver<'_> {
                 // again. The credit stays withheld while a debtor's lease could outlast it.
                 link.onward.forget_debtors();
                 link.onward
-                    .set_withheld(Some(lease_deadline(link)) < promised);
+                    .set_withheld(Some(link.valid_until()) < promised);
             } else {
                 continue;
             }
@@ -245,7 +240,7 @@ impl Driver<'_> {
         routes.promised = Some(saved.promised);
         for link in routes.leases() {
             link.onward
-                .set_withheld(lease_deadline(link) < saved.promised);
+                .set_withheld(link.valid_until() < saved.promised);
         }
         drop(routes);
 
@@ -263,9 +258,4 @@ impl Driver<'_> {
             table.is_some_and(|table| table.load(&first.key, entries))
         })
     }
-}
-
-/// Returns the deadline of a lease, or zero if the lease has ended.
-fn lease_deadline(link: &Arc<CreditorLink>) -> Time {
-    link.lease.deadline().unwrap_or(Time::ZERO)
 }

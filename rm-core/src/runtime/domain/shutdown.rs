@@ -420,11 +420,7 @@ impl Domain {
     /// resources of a type are queued for [`DrainProgress::run_batch`].
     fn close_scope(&self, scope: &Scope, drain: &Arc<DrainProgress>) {
         match scope {
-            Scope::Everything => {
-                for type_id in self.type_ids() {
-                    self.close_type(type_id, drain);
-                }
-            }
+            Scope::Everything => self.type_ids().for_each(|id| self.close_type(id, drain)),
             Scope::Type(type_id) => self.close_type(*type_id, drain),
             Scope::Resource(type_id, key) => {
                 if let Some(table) = self.table(*type_id) {

@@ -22,10 +22,8 @@ impl<T: ResourceType> Resource<T> {
         self.apply(&mut transition);
         let is_handed_over =
             |event: &_| matches!(event, DeferredEvent::Lost(LostReason::ShutDown, _));
-        transition
-            .after
-            .events
-            .retain(|event| !is_handed_over(event));
+        let events = &mut transition.after.events;
+        events.retain(|event| !is_handed_over(event));
         self.leave(transition);
 
         let mut items = Vec::new();

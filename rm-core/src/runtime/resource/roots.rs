@@ -147,12 +147,11 @@ impl<T: ResourceType> Connect for Resource<T> {
             return is_held.into();
         }
 
-        self.locked(
-            |inner| match inner.ends_with(self, |link| link.peer == peer) {
-                true => inner.holders(&self.fast_path),
-                false => 0,
-            },
-        )
+        self.locked(|inner| {
+            let is_affected = inner.ends_with(self, |link| link.peer == peer);
+            let holds = is_affected.then(|| inner.holders(&self.fast_path));
+            holds.unwrap_or(0)
+        })
     }
 }
 

@@ -150,11 +150,8 @@ fn fragments_of(bytes: &[u8], type_id: TypeId, key: &ResourceKey, is_downward: b
         capital: None,
     };
 
-    bytes
-        .chunks(CREDIT_BYTES_MAX)
-        .enumerate()
-        .map(fragment)
-        .collect()
+    let chunks = bytes.chunks(CREDIT_BYTES_MAX);
+    chunks.enumerate().map(fragment).collect()
 }
 
 /// Removes one amount from the front of `rest`. Returns `None` if `encoded_length` is not exactly

@@ -38,10 +38,8 @@ impl AnnouncedCapitals {
         }
 
         let mismatches = self.mismatches.lock();
-        let found = mismatches
-            .get(&debtor)?
-            .iter()
-            .find(|capital| capital.type_id == type_id);
+        let mut capitals = mismatches.get(&debtor)?.iter();
+        let found = capitals.find(|capital| capital.type_id == type_id);
         found.map(|capital| capital.amount.clone())
     }
 

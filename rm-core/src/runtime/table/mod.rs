@@ -394,15 +394,15 @@ impl<T: ResourceType> Table<T> {
     /// but not during calls for live ones.
     pub(super) fn each(&self, mut f: impl FnMut(&ShardEntry<T>)) {
         for shard in &self.shards {
-            let live = {
-                let shard = shard.lock();
-                shard.compact().for_each(&mut f);
-                shard.live()
-            };
+            let shard = shard.lock();
+            let is_compact = |entry: &&ShardEntry<T>| matches!(entry, ShardEntry::Compact(..));
+            shard.entries().filter(is_compact).for_each(&mut f);
+            let live = shard.live();
+            drop(shard);
 
-            live.into_iter()
-                .map(ShardEntry::of_live)
-                .for_each(|entry| f(&entry));
+            for resource in live {
+                f(&ShardEntry::of_live(resource));
+            }
         }
     }
 

@@ -340,12 +340,6 @@ impl<T: ResourceType> Shard<T> {
         self.entries.iter()
     }
 
-    /// Returns the compact entries.
-    pub(crate) fn compact(&self) -> impl Iterator<Item = &ShardEntry<T>> {
-        let is_compact = |entry: &&ShardEntry<T>| matches!(entry, ShardEntry::Compact(..));
-        self.entries().filter(is_compact)
-    }
-
     pub(crate) fn keys(&self) -> impl Iterator<Item = &ResourceKey> {
         self.entries().map(ShardEntry::key)
     }

@@ -62,6 +62,7 @@ impl<'a> CreditRequest<'a> {
     async fn convert_or_acquire(self, hold: &mut Option<DlmHold>) -> Result<(), AcquireError> {
         let now = self.resource.next_stamp();
         let position = self.position.unwrap_or(QueueEnd::LastRequest.at(now));
+        let null = Mode::Nl.level(self.resource.capital());
         let held = match hold {
             Some(held) => held,
             None if self.position.is_none() && position == now => {
@@ -69,10 +70,7 @@ impl<'a> CreditRequest<'a> {
                 return Ok(());
             }
             // Only a conversion can choose its position.
-            None => hold.insert(
-                self.acquire(Mode::Nl.level(self.resource.capital()))
-                    .await?,
-            ),
+            None => hold.insert(self.acquire(null).await?),
         };
         let convert = held.convert(self.level).wait_mode(self.wait_mode);
         let mut convert = IrreversibleConvert(convert.queued_at(position, self.label));

@@ -41,12 +41,11 @@ impl<T: ResourceType> Resource<T> {
 
     /// Answers a sibling's request to close this semaphore.
     pub(in crate::runtime) fn on_close_request(&self, request: &CloseRequest) -> Verdict {
-        let mut verdict = Verdict::Undecided;
         self.input_unused(|inner, now| {
-            let (owner, mut recall) = (&inner.owner, None);
+            let (owner, context) = (&inner.owner, &self.context);
             let has_loan = |peer| owner.loan(peer).is_some_and(|loan| !loan.is_empty());
-            (self.context).with_limits(|limits| {
-                (verdict, recall) = limits.on_close_request(now, request, owner.usage(), &has_loan);
+            let (verdict, recall) = context.with_limits(|limits| {
+                limits.on_close_request(now, request, owner.usage(), &has_loan)
             });
 
             // The verdict and the end of the permission must be atomic.
@@ -54,8 +53,8 @@ impl<T: ResourceType> Resource<T> {
             if let Some(recall) = recall {
                 self.recall_for_sibling(inner, recall);
             }
-        });
-        verdict
+            verdict
+        })
     }
 
     fn recall_for_sibling(&self, inner: &mut ResourceState<T>, recall: IdleRecall) {
