@@ -8,7 +8,6 @@
 //! A node with the Linux rules holds a share of pool B in place of CR, which is a share of pool A.
 //! Both conflict with EX. Pool A is therefore free exactly if all members follow the Linux rules.
 
-use core::future::Future as _;
 use core::time::Duration;
 use std::sync::{Mutex, MutexGuard};
 

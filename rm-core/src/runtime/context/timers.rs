@@ -36,6 +36,7 @@ impl<T: ?Sized> KeptAlive<T> {
         drop(removed);
     }
 
+    /// Empties the list. The caller may then run code that calls [`remove`](Self::remove).
     pub(crate) fn take_all(&self) -> Vec<Arc<T>> {
         core::mem::take(&mut *self.0.lock())
     }

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::Driver;
-
 use crate::credit::{Credit, Opaque};
 use crate::handover::history::{History, MissingLedger, RootStatus};
 use crate::handover::report::{LEDGER_LOANS_MAX, PART_BYTES};
@@ -29,7 +28,7 @@ use crate::runtime::resource::debtor_index::DebtorRelation;
 use crate::runtime::resource::erased::AnyResource;
 use crate::runtime::table::Table;
 use crate::runtime::table::erased::{
-    AnyTable, FreezeLoans, IsAssignedHere, LenderTable, RemovedLedger, StoreLedger,
+    FreezeLoans, IsAssignedHere, LenderTable, RemovedLedger, StoreLedger,
 };
 use crate::runtime::table::shard::{Shard, ShardEntry};
 use crate::semaphore_limits::{CloseRequest, Limits, Verdict};

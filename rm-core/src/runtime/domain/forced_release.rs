@@ -19,7 +19,6 @@ use std::sync::Arc;
 use super::{Domain, Driver};
 use crate::command::Force;
 use crate::id::{ResourceKey, TypeId};
-use crate::resource::ResourceType;
 use crate::runtime::resource::forced_release::Lent;
 
 impl Domain {

@@ -37,6 +37,7 @@ use super::context::{DomainContext, UnresponsiveDebtors};
 use super::error::AcquireError;
 use super::host::Host;
 use super::resource::Resource;
+use super::resource::erased::AnyResource;
 use super::routing::lease_deadline::EndedSessions;
 use super::routing::mismatch::{self, AnnouncedCapitals, LevelCheck};
 use super::routing::node_event::NodeEvent;
@@ -48,7 +49,6 @@ use super::table::Table;
 use super::table::erased::AnyTable;
 use crate::id::{ResourceKey, Stamp, TypeId};
 use crate::resource::{FIRST_CUSTOM_ID, ResourceType, assert_registrable};
-use crate::runtime::resource::erased::AnyResource;
 use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::time::Time;
 use crate::timestamp::HybridClock;
@@ -113,6 +113,8 @@ struct Tables {
     /// The check of each custom type. All nodes agree on the `Level` of a built-in type.
     level_checks: BTreeMap<TypeId, LevelCheck>,
     context: Arc<DomainContext>,
+    /// The graceful shutdowns in progress. Each stays until it has ended and has notified all its
+    /// resources.
     drains: KeptAlive<dyn Draining>,
     /// The batch jobs in progress.
     jobs: KeptAlive<dyn Due>,

@@ -47,8 +47,8 @@ impl<T: ResourceType> Resource<T> {
             return;
         }
 
-        if let Some(urgency) = self.locked(|inner| inner.is_disconnected().then(|| inner.urgency()))
-        {
+        let urgency = self.locked(|inner| inner.is_disconnected().then(|| inner.urgency()));
+        if let Some(urgency) = urgency {
             link.connects.add(self.own.clone(), urgency);
         }
     }

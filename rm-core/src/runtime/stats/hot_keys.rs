@@ -184,7 +184,7 @@ mod tests {
 
     fn count(hot_keys: &HotKeys, number: usize, moved: Moved) {
         let mut sketch = hot_keys.0.lock().expect("the mutex is not poisoned");
-        sketch.count(TypeId(1), "t", &key(number), moved);
+        sketch.count((TypeId(1), "t"), &key(number), moved);
     }
 
     #[test]
