@@ -93,7 +93,6 @@ impl Domain {
     /// Returns the longest waits and the busiest resources, up to `limit` of each.
     fn answer_top(
         &self,
-
         prefix: &[u8],
         limit: usize,
         names: &PeerNames<'_>,
