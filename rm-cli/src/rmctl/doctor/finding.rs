@@ -35,32 +35,48 @@ pub(crate) struct Finding {
     pub(super) advice: String,
 }
 
-impl Finding {
-    pub(super) fn ok(check: &'static str, subject: &str, text: impl Into<String>) -> Self {
-        Self {
+/// A check of one subject, which reports its results as findings.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Check<'a> {
+    name: &'static str,
+    subject: &'a str,
+}
+
+impl<'a> Check<'a> {
+    pub(super) const fn new(name: &'static str, subject: &'a str) -> Self {
+        Self { name, subject }
+    }
+
+    /// Creates a finding without a problem.
+    pub(super) fn ok(self, text: impl Into<String>) -> Finding {
+        Finding {
             level: Severity::Ok,
-            check,
-            subject: subject.into(),
+            check: self.name,
+            subject: self.subject.into(),
             text: text.into(),
             advice: String::new(),
         }
     }
 
-    /// Creates a finding for a problem, with a suggested remedy.
-    pub(super) fn bad(
-        level: Severity,
-        check: &'static str,
-        subject: &str,
-        text: impl Into<String>,
-        advice: impl Into<String>,
-    ) -> Self {
-        Self {
-            level,
+    /// Creates a warning, with a suggested remedy.
+    pub(super) fn warn(self, text: impl Into<String>, advice: &str) -> Finding {
+        Finding {
+            level: Severity::Warn,
             advice: advice.into(),
-            ..Self::ok(check, subject, text)
+            ..self.ok(text)
         }
     }
 
+    /// Creates a failure, with a suggested remedy.
+    pub(super) fn fail(self, text: impl Into<String>, advice: &str) -> Finding {
+        Finding {
+            level: Severity::Fail,
+            ..self.warn(text, advice)
+        }
+    }
+}
+
+impl Finding {
     /// Formats the finding for a terminal.
     pub(super) fn describe(&self) -> String {
         let (style, level) = match self.level {
@@ -68,17 +84,15 @@ impl Finding {
             Severity::Warn => (BAD, "warn"),
             Severity::Fail => (BAD, "FAIL"),
         };
-        let (check, subject, text) = (
-            self.check,
-            escape_text(&self.subject),
-            escape_text(&self.text),
+        let (subject, text) = (escape_text(&self.subject), escape_text(&self.text));
+        let line = format!(
+            "{style}{level}{PLAIN}  {:<11}  {subject}: {text}",
+            self.check
         );
-        let mut line = format!("{style}{level}{PLAIN}  {check:<11}  {subject}: {text}");
-        if !self.advice.is_empty() {
-            write!(line, "\n      -> {}", escape_text(&self.advice))
-                .expect("writing to a string cannot fail");
+        match self.advice.as_str() {
+            "" => line,
+            advice => format!("{line}\n      -> {}", escape_text(advice)),
         }
-        line
     }
 }
 
@@ -88,7 +102,7 @@ mod tests {
 
     #[test]
     fn problem_shows_advice_and_escapes_control_characters() {
-        let bad = Finding::bad(Severity::Fail, "reach", "h:1", "no \u{1b}[2J", "start it");
+        let bad = Check::new("reach", "h:1").fail("no \u{1b}[2J", "start it");
         let text = bad.describe();
         assert!(text.contains("FAIL"), "{text}");
         assert!(text.ends_with("-> start it"), "{text}");

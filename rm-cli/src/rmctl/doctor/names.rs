@@ -12,7 +12,7 @@ use rm_dlm::DlmType;
 use rm_rwlock::RwLockType;
 use rm_types::{ByteRangeType, SemaphoreType};
 
-use super::finding::{Finding, Severity};
+use super::finding::{Check, Finding, Severity};
 use crate::io::exit::Failure;
 use crate::io::output::{Output, readable};
 use crate::remote::pages::Pages;
@@ -55,7 +55,7 @@ pub(super) async fn check(
         || search.is_cut
     {
         let text = "only some of the names were checked for conflicting limits and types";
-        search.findings.push(Finding::ok(CHECK, "all", text));
+        search.findings.push(Check::new(CHECK, "all").ok(text));
     }
     search.servers.close().await;
     search.findings
@@ -94,7 +94,7 @@ impl NameSearch {
 
     fn warn(&mut self, text: String, remedy: &str) {
         let advice = format!("{remedy}; run 'rmctl show' with the name to see the holders");
-        let finding = Finding::bad(Severity::Warn, CHECK, "all", text, advice);
+        let finding = Check::new(CHECK, "all").warn(text, &advice);
         self.findings.push(finding);
     }
 

@@ -9,7 +9,7 @@ use rm_core::inspect::{MembersView, NodeRole, NodeState};
 use rm_node::internal::WarningKind;
 
 use super::checks::ALL;
-use super::finding::{Finding, Severity};
+use super::finding::{Check, Finding, Severity};
 use super::probe::{DoctorProbe, ProbeError};
 
 const ADVICE: &str = "no further machine may stop until this server is back; if it is permanently \
@@ -35,7 +35,7 @@ pub(super) fn check(probes: &[DoctorProbe], creditors: &[DoctorProbe]) -> Vec<Fi
         losses.extend(lost_etcd.cloned());
     }
 
-    let finding = |text| Finding::bad(Severity::Fail, "redundancy", ALL, text, ADVICE);
+    let finding = |text| Check::new("redundancy", ALL).fail(text, ADVICE);
     losses.into_iter().map(finding).collect()
 }
 

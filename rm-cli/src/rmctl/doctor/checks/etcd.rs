@@ -5,11 +5,12 @@
 
 use rm_core::inspect::CoordinatorView;
 
-use crate::rmctl::doctor::finding::{Finding, Severity};
+use crate::rmctl::doctor::finding::{Check, Finding, Severity};
 
 const CHECK: &str = "coordinator";
 
 pub(super) fn all(address: &str, coordinator: &CoordinatorView) -> Vec<Finding> {
+    let check = Check::new(CHECK, address);
     // Without a latency, no endpoint has answered the member's check.
     if coordinator.kind != "etcd" || coordinator.latency.is_zero() {
         return Vec::new();
@@ -19,10 +20,7 @@ pub(super) fn all(address: &str, coordinator: &CoordinatorView) -> Vec<Finding> 
     let versions = || coordinator.version.split(", ");
     let mut findings = Vec::new();
     if versions().any(str::is_empty) {
-        findings.push(Finding::bad(
-            Severity::Warn,
-            CHECK,
-            address,
+        findings.push(check.warn(
             "etcd denies the status request, so its version, size and alarms are not checked",
             "upgrade etcd to 3.5.32 or a later 3.5 release, which answers users without the root \
              role, or monitor etcd separately",
@@ -30,7 +28,7 @@ pub(super) fn all(address: &str, coordinator: &CoordinatorView) -> Vec<Finding> 
     }
     if versions().any(hides_quota) {
         let text = "etcd does not report its quota, so the size check assumes the default of 2 GiB";
-        findings.push(Finding::ok(CHECK, address, text));
+        findings.push(check.ok(text));
     }
     findings
 }

@@ -3,16 +3,14 @@
 use rm_core::inspect::{MembersView, NodeState};
 
 use crate::io::output::duration;
-use crate::rmctl::doctor::finding::{Finding, Severity};
+use crate::rmctl::doctor::finding::{Check, Finding, Severity};
 
 pub(super) fn all(address: &str, members: &MembersView) -> Vec<Finding> {
+    let check = Check::new("standing", address);
     let mut findings = Vec::new();
     findings.push(match members.standing {
-        NodeState::Active => Finding::ok("standing", address, "active"),
-        NodeState::Gathering => Finding::bad(
-            Severity::Fail,
-            "standing",
-            address,
+        NodeState::Active => check.ok("active"),
+        NodeState::Gathering => check.fail(
             format!(
                 "the locks that moved to this server are not granted until it has reports from {}",
                 members.missing.join(", ")
@@ -20,24 +18,15 @@ pub(super) fn all(address: &str, members: &MembersView) -> Vec<Finding> {
             "it resumes when those members have reported or been evicted; check again in a \
              few seconds, and check the links to those members",
         ),
-        NodeState::Leaving => Finding::bad(
-            Severity::Warn,
-            "standing",
-            address,
+        NodeState::Leaving => check.warn(
             "the server is handing over its locks and shutting down",
             "no action is needed if this is intended",
         ),
-        NodeState::Suspended => Finding::bad(
-            Severity::Fail,
-            "standing",
-            address,
+        NodeState::Suspended => check.fail(
             "the server cannot confirm its membership and grants no locks",
             "check its connection to the coordinator or to its creditor",
         ),
-        NodeState::Outside => Finding::bad(
-            Severity::Fail,
-            "standing",
-            address,
+        NodeState::Outside => check.fail(
             "the server is not a member of the cluster",
             "check its log: another node may have the same name, or the coordinator may be \
              rejecting it",
@@ -45,10 +34,7 @@ pub(super) fn all(address: &str, members: &MembersView) -> Vec<Finding> {
     });
     // The grace period starts only when all reports have arrived.
     if !members.grace.is_zero() && members.missing.is_empty() {
-        findings.push(Finding::bad(
-            Severity::Fail,
-            "grace",
-            address,
+        findings.push(Check::new("grace", address).fail(
             format!(
                 "for another {}, unreported credit may still be in use and is not lent",
                 duration(members.grace)
