@@ -1,6 +1,6 @@
 //! Validation of the names, durations and amounts that Python passes.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use pyo3::exceptions::{PyOverflowError, PyTypeError, PyUnicodeEncodeError};
 use pyo3::prelude::*;
@@ -44,21 +44,40 @@ pub(crate) fn duration(parameter: &str, seconds: f64) -> PyResult<Duration> {
     )))
 }
 
-/// Extracts a duration as a number of seconds or as a `timedelta`.
-pub(crate) fn seconds(value: &Bound<'_, PyAny>) -> PyResult<f64> {
-    checked(value).or_else(|error| match value.getattr("total_seconds") {
-        Ok(total_seconds) => checked(&total_seconds.call0()?),
-        Err(_) => Err(error),
-    })
+/// A duration argument, given as a number of seconds or as a `timedelta`.
+pub(crate) struct Seconds(pub(crate) f64);
+
+impl FromPyObject<'_, '_> for Seconds {
+    type Error = PyErr;
+
+    fn extract(value: Borrowed<'_, '_, PyAny>) -> PyResult<Self> {
+        let seconds = checked(&value).or_else(|error| match value.getattr("total_seconds") {
+            Ok(total_seconds) => checked(&total_seconds.call0()?),
+            Err(_) => Err(error),
+        });
+        seconds.map(Self)
+    }
 }
 
-/// Extracts a duration that may be `None`.
-pub(crate) fn optional_seconds(value: &Bound<'_, PyAny>) -> PyResult<Option<f64>> {
-    (!value.is_none()).then(|| seconds(value)).transpose()
+/// A string argument, for which a lone surrogate raises `InvalidArgument`.
+pub(crate) struct Text(pub(crate) String);
+
+impl FromPyObject<'_, '_> for Text {
+    type Error = PyErr;
+
+    fn extract(value: Borrowed<'_, '_, PyAny>) -> PyResult<Self> {
+        checked(&value).map(Self)
+    }
+}
+
+/// Converts a timeout to the time at which it expires, where `None` means no limit.
+pub(crate) fn deadline(seconds: Option<Seconds>) -> PyResult<Option<Instant>> {
+    Ok(timeout(seconds)?.map(|timeout| Instant::now() + timeout))
 }
 
 /// Converts a timeout, where `None` means no limit.
-pub(crate) fn timeout(seconds: Option<f64>) -> PyResult<Option<Duration>> {
+pub(crate) fn timeout(seconds: Option<Seconds>) -> PyResult<Option<Duration>> {
+    let seconds = seconds.map(|Seconds(seconds)| seconds);
     if seconds == Some(-1.0) {
         return Err(invalid(
             "timeout must be zero or more seconds, not -1: pass None to wait indefinitely",

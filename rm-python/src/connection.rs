@@ -66,9 +66,7 @@ impl LazyClient {
             state: Mutex::default(),
         });
 
-        let mut clients = CLIENTS.lock().unpoisoned();
-        clients.retain(|known| known.strong_count() > 0);
-        clients.push(Arc::downgrade(&client));
+        remember(&CLIENTS, &client);
         client
     }
 
@@ -103,14 +101,9 @@ impl LazyClient {
         let attempt = ProcessBound::new(attempt.boxed().shared());
         let connection = Arc::new(ProcessConnection { attempt, abort });
 
-        if self
-            .settings
-            .remote()
-            .is_some_and(|remote| remote.reclaims_on_exit)
-        {
-            let mut reclaimable = RECLAIMABLE.lock().unpoisoned();
-            reclaimable.retain(|known| known.strong_count() > 0);
-            reclaimable.push(Arc::downgrade(&connection));
+        let remote = self.settings.remote();
+        if remote.is_some_and(|remote| remote.reclaims_on_exit) {
+            remember(&RECLAIMABLE, &connection);
         }
         Ok(Arc::clone(state.connection.insert(connection)))
     }
@@ -256,4 +249,11 @@ impl ProcessConnection {
     fn attempt(&self) -> Option<&SharedAttempt> {
         (!ProcessBound::is_inherited(&self.attempt)).then(|| &*self.attempt)
     }
+}
+
+/// Adds `new` to a list of weak references, and removes those whose objects have been dropped.
+fn remember<T>(list: &Mutex<Vec<Weak<T>>>, new: &Arc<T>) {
+    let mut list = list.lock().unpoisoned();
+    list.retain(|known| known.strong_count() > 0);
+    list.push(Arc::downgrade(new));
 }

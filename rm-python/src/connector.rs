@@ -12,7 +12,7 @@ use rm_core::resource::FIRST_CUSTOM_ID;
 use rm_node::internal::mask_password;
 use rm_node::{Address, Client, ConnectError};
 
-use crate::arguments::{self, checked, optional_seconds, seconds};
+use crate::arguments::{self, Seconds, Text, checked};
 use crate::connection::{DISCONNECT_TIMEOUT, LazyClient};
 use crate::error::invalid;
 use crate::local::LocalServer;
@@ -49,8 +49,8 @@ impl PyConnector {
         tls: Option<&Bound<'_, PyTls>>,
         insecure: bool,
         cache: Option<bool>,
-        #[pyo3(from_py_with = optional_seconds)] lease: Option<f64>,
-        #[pyo3(from_py_with = seconds)] connect_timeout: f64,
+        lease: Option<Seconds>,
+        connect_timeout: Seconds,
         reclaim_on_exit: bool,
     ) -> PyResult<Self> {
         let endpoints: Vec<_> = endpoints.iter().map(|list| mask_password(list)).collect();
@@ -59,18 +59,15 @@ impl PyConnector {
         for endpoint in &endpoints {
             endpoint.parse::<Address>().map_err(invalid)?;
         }
-        let connect_timeout = arguments::duration("connect_timeout", connect_timeout)?;
+        let connect_timeout = arguments::duration("connect_timeout", connect_timeout.0)?;
         if let Some(name) = &name {
             BadName::check(name.as_bytes()).map_err(|why| invalid(ConnectError::from(why)))?;
         }
-        let lease = lease
-            .map(|it| arguments::duration("lease", it))
-            .transpose()?;
-        if let Some(given) = lease {
-            let (least, most) = (LEASE_MIN, LEASE_MAX);
-            if !(least..=most).contains(&given) {
-                return Err(invalid(ConnectError::BadLease { given, least, most }));
-            }
+        let lease = lease.map(|Seconds(seconds)| arguments::duration("lease", seconds));
+        let lease = lease.transpose()?;
+        let (least, most) = (LEASE_MIN, LEASE_MAX);
+        if let Some(given) = lease.filter(|given| !(least..=most).contains(given)) {
+            return Err(invalid(ConnectError::BadLease { given, least, most }));
         }
 
         let server = ServerSettings::Remote(Box::new(RemoteSettings {
@@ -121,15 +118,9 @@ impl PyConnector {
         Py::new(name.py(), PyPathLock::new(&self.0, arguments::name(name)?)?)
     }
 
-    fn typed_lock(
-        &self,
-        name: &Bound<'_, PyAny>,
-        #[pyo3(from_py_with = checked)] kind: String,
-    ) -> PyResult<Py<PyTypedLock>> {
-        Py::new(
-            name.py(),
-            PyTypedLock::new(&self.0, arguments::name(name)?, kind),
-        )
+    fn typed_lock(&self, name: &Bound<'_, PyAny>, kind: Text) -> PyResult<Py<PyTypedLock>> {
+        let lock = PyTypedLock::new(&self.0, arguments::name(name)?, kind.0);
+        Py::new(name.py(), lock)
     }
 
     fn semaphore(
@@ -138,10 +129,8 @@ impl PyConnector {
         #[pyo3(from_py_with = checked)] units: i128,
     ) -> PyResult<Py<PySemaphore>> {
         let units = arguments::units(units, u64::MAX)?;
-        Py::new(
-            name.py(),
-            PySemaphore::new(&self.0, arguments::name(name)?, units)?,
-        )
+        let semaphore = PySemaphore::new(&self.0, arguments::name(name)?, units)?;
+        Py::new(name.py(), semaphore)
     }
 
     /// Returns `True` if this process currently has a session with a server.
@@ -173,12 +162,8 @@ impl PyConnector {
     }
 
     /// Closes both connectors of a client, which may be the same one.
-    fn close(
-        &self,
-        other: &Self,
-        #[pyo3(from_py_with = seconds)] timeout: f64,
-    ) -> PyResult<PyOperation> {
-        let within = arguments::duration("timeout", timeout)?;
+    fn close(&self, other: &Self, timeout: Seconds) -> PyResult<PyOperation> {
+        let within = arguments::duration("timeout", timeout.0)?;
         let (first, second) = (Arc::clone(&self.0), Arc::clone(&other.0));
         let mut deadline = Instant::now() + within;
         if !first.settings.is_local() {

@@ -223,23 +223,18 @@ pub(crate) fn not_acquired(
 
 /// Returns the exception for a lost hold. `note` is the operator's reason for revoking it.
 pub(crate) fn lost(
-    (name, fence): (&ResourceKey, u64),
+    name: &ResourceKey,
+    fence: u64,
     why: LostReason,
     note: Option<Arc<str>>,
     client: &Backend,
 ) -> PyErr {
-    let suffix = note
-        .as_ref()
-        .map(|note| format!(": {}", escape_text(note)))
-        .unwrap_or_default();
-    let text = with_refusal(
-        format!("'{name}' was lost while it was held: {why}{suffix}"),
-        client,
-    );
-    Lost::new_err(Detailed(
-        text,
-        ErrorDetails::Lost(name.clone(), fence, why, note),
-    ))
+    let mut text = format!("'{name}' was lost while it was held: {why}");
+    if let Some(note) = &note {
+        text += &format!(": {}", escape_text(note));
+    }
+    let details = ErrorDetails::Lost(name.clone(), fence, why, note);
+    Lost::new_err(Detailed(with_refusal(text, client), details))
 }
 
 /// Appends the reason why a server refuses `client`, if one does.

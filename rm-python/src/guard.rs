@@ -6,7 +6,6 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
-use std::time::Instant;
 
 use futures_util::future::{Either, select};
 use pyo3::prelude::*;
@@ -17,7 +16,7 @@ use rm_process::{ProcessBound, Unpoisoned as _};
 use rm_rwlock::LockMode;
 use tokio::sync::watch;
 
-use crate::arguments::{self, optional_seconds};
+use crate::arguments::{self, Seconds};
 use crate::backend::Backend;
 use crate::connection::{LazyClient, ProcessConnection};
 use crate::discarded;
@@ -84,11 +83,9 @@ impl PyGuardHold {
     }
 
     fn backend(&self) -> &Backend {
-        &self
-            .connection
-            .connected()
-            .expect("the hold was granted through this connection")
-            .backend
+        let client = self.connection.connected();
+        let client = client.expect("the hold was granted through this connection");
+        &client.backend
     }
 }
 
@@ -171,12 +168,7 @@ impl PyGuard {
 
     fn loss(&self, hold: &PyGuardHold, why: LostReason) -> PyErr {
         let note = hold.granted.guard().release_reason();
-        lost(
-            (&self.resource.name, self.fence()),
-            why,
-            note,
-            hold.backend(),
-        )
+        lost(&self.resource.name, self.fence(), why, note, hold.backend())
     }
 
     fn on_conversion(&self, hold: &PyGuardHold) {
@@ -216,13 +208,8 @@ impl PyGuard {
         caller: PyCaller,
         start: impl FnOnce(&mut PyGuardHold) -> PyResult<AnyMode>,
     ) -> PyResult<PyOperation> {
-        let resource = Arc::clone(&this.get().resource);
         let (wait, mut released, backend) = this.get().with_hold(|hold| {
-            let claim = PyClaim {
-                resource,
-                access: RequestedAccess::Mode(start(hold)?),
-                label: None,
-            };
+            let claim = PyClaim::new(&this.get().resource, RequestedAccess::Mode(start(hold)?));
             let wait = ClaimRegistration::wait(caller, claim, Some(&hold.registration));
             let released = hold.released.get_or_insert_default().subscribe();
             PyResult::Ok((wait, released, hold.backend().clone()))
@@ -242,9 +229,7 @@ impl PyGuard {
             let outcome = match backend.unless_closed(select(converted, released)).await {
                 Ok(Either::Left((outcome, _))) => outcome,
                 Ok(Either::Right(_)) => return Err(guard.released()),
-                Err(error) => {
-                    return Err(guard.not_converted(verb, &error, &backend));
-                }
+                Err(error) => return Err(guard.not_converted(verb, &error, &backend)),
             };
 
             // The conversion has ended, so a withdrawal could only hit that of another thread.
@@ -317,7 +302,7 @@ impl PyGuard {
         this: Py<Self>,
         thread: u64,
         task: u64,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+        timeout: Option<Seconds>,
     ) -> PyResult<PyOperation> {
         let timeout = arguments::timeout(timeout)?;
         Self::conversion(this, "upgrade", PyCaller(thread, task), |hold| {
@@ -339,7 +324,7 @@ impl PyGuard {
         thread: u64,
         task: u64,
         mode: &str,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+        timeout: Option<Seconds>,
     ) -> PyResult<PyOperation> {
         let timeout = arguments::timeout(timeout)?;
         Self::conversion(this, "convert", PyCaller(thread, task), |hold| {
@@ -382,17 +367,9 @@ impl PyGuard {
             };
             let granted = GrantedAccess::Read(guard.read_recursive());
             let connection = Arc::clone(&hold.connection);
-            let claim = PyClaim {
-                resource: Arc::clone(&self.resource),
-                access: RequestedAccess::rw_lock(LockMode::Read),
-                label: None,
-            };
-            Ok(Self::new(
-                hold.registration.caller(),
-                claim,
-                granted,
-                connection,
-            ))
+            let claim = PyClaim::new(&self.resource, RequestedAccess::rw_lock(LockMode::Read));
+            let caller = hold.registration.caller();
+            Ok(Self::new(caller, claim, granted, connection))
         })?
     }
 
@@ -417,17 +394,12 @@ impl PyGuard {
         format!("<rmlock.Guard for '{name}', {state}, fence={fence}>")
     }
 
-    fn _lost(
-        &self,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
-    ) -> PyResult<PyOperation> {
-        let deadline = arguments::timeout(timeout)?.map(|timeout| Instant::now() + timeout);
+    fn _lost(&self, timeout: Option<Seconds>) -> PyResult<PyOperation> {
+        let deadline = arguments::deadline(timeout)?;
         let mut state = self.state()?.lock().unpoisoned();
         let Some(hold) = &mut state.hold else {
-            return Ok(PyOperation::flag(
-                None,
-                std::future::ready(state.lost.is_some()),
-            ));
+            let was_lost = std::future::ready(state.lost.is_some());
+            return Ok(PyOperation::flag(None, was_lost));
         };
         let signal = hold.granted.guard().loss_signal();
         let mut released = hold.released.get_or_insert_default().subscribe();
@@ -453,11 +425,8 @@ impl PyGuard {
 
     /// Waits for the release of a lost guard that blocks its lock object. The result is `False`
     /// after `timeout`.
-    fn _released(
-        &self,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
-    ) -> PyResult<PyOperation> {
-        let deadline = arguments::timeout(timeout)?.map(|timeout| Instant::now() + timeout);
+    fn _released(&self, timeout: Option<Seconds>) -> PyResult<PyOperation> {
+        let deadline = arguments::deadline(timeout)?;
         let released = self.with_hold(|hold| {
             if !mem::replace(&mut hold.was_reported, true) {
                 tracing::warn!(

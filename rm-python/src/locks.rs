@@ -1,7 +1,6 @@
 //! The classes of lock handles, which create requests.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use pyo3::prelude::*;
 use rm_core::id::{BadName, ResourceKey};
@@ -11,7 +10,7 @@ use rm_node::internal::any_lock::AnyMode;
 use rm_rwlock::{LockMode, RwLock};
 use rm_types::PathType;
 
-use crate::arguments::{self, checked, optional_seconds};
+use crate::arguments::{self, Seconds, Text, checked};
 use crate::connection::LazyClient;
 use crate::error::{invalid, not_acquired};
 use crate::operation::{OperationOutput, PyOperation, until};
@@ -58,15 +57,11 @@ impl PyRwLock {
     fn request(
         &self,
         mode: LockMode,
-        timeout: Option<f64>,
-        label: Option<String>,
+        timeout: Option<Seconds>,
+        label: Option<Text>,
     ) -> PyResult<PyRequest> {
-        PyRequest::new(
-            &self.0,
-            WantedAccess::Known(RequestedAccess::rw_lock(mode)),
-            timeout,
-            label,
-        )
+        let access = RequestedAccess::rw_lock(mode);
+        PyRequest::new(&self.0, WantedAccess::Known(access), timeout, label)
     }
 
     /// Returns a future that connects, and then runs `query` on the lock.
@@ -108,11 +103,7 @@ fn has_holder(view: &ResourceView) -> Result<bool, AcquireError> {
 impl PyRwLock {
     /// Returns a request for shared access, for use in `with` or `async with`.
     #[pyo3(signature = (*, timeout=None, label=None))]
-    fn read(
-        &self,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
-        #[pyo3(from_py_with = checked)] label: Option<String>,
-    ) -> PyResult<PyRequest> {
+    fn read(&self, timeout: Option<Seconds>, label: Option<Text>) -> PyResult<PyRequest> {
         self.request(LockMode::Read, timeout, label)
     }
 
@@ -120,19 +111,15 @@ impl PyRwLock {
     #[pyo3(signature = (*, timeout=None, label=None))]
     fn upgradable_read(
         &self,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
-        #[pyo3(from_py_with = checked)] label: Option<String>,
+        timeout: Option<Seconds>,
+        label: Option<Text>,
     ) -> PyResult<PyRequest> {
         self.request(LockMode::Upgradable, timeout, label)
     }
 
     /// Returns a request for exclusive access, for use in `with` or `async with`.
     #[pyo3(signature = (*, timeout=None, label=None))]
-    fn write(
-        &self,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
-        #[pyo3(from_py_with = checked)] label: Option<String>,
-    ) -> PyResult<PyRequest> {
+    fn write(&self, timeout: Option<Seconds>, label: Option<Text>) -> PyResult<PyRequest> {
         self.request(LockMode::Write, timeout, label)
     }
 
@@ -158,9 +145,9 @@ impl PyRwLock {
         &self,
         waits: bool,
         known: Option<u64>,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+        timeout: Option<Seconds>,
     ) -> PyResult<PyOperation> {
-        let deadline = arguments::timeout(timeout)?.map(|timeout| Instant::now() + timeout);
+        let deadline = arguments::deadline(timeout)?;
         let observe = self.observe(move |lock| async move {
             let writer = if waits {
                 lock.writer_after(known).await?
@@ -222,8 +209,8 @@ impl PySemaphore {
     fn permit(
         &self,
         #[pyo3(from_py_with = checked)] units: i128,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
-        #[pyo3(from_py_with = checked)] label: Option<String>,
+        timeout: Option<Seconds>,
+        label: Option<Text>,
     ) -> PyResult<PyRequest> {
         let (units, total) = (arguments::units(units, self.units)?, self.units);
         let access = RequestedAccess::Units { units, total };
@@ -251,8 +238,8 @@ impl PyPathLock {
     fn request(
         &self,
         mode: LockMode,
-        timeout: Option<f64>,
-        label: Option<String>,
+        timeout: Option<Seconds>,
+        label: Option<Text>,
     ) -> PyResult<PyRequest> {
         let access = RequestedAccess::Mode(AnyMode::Path(mode));
         PyRequest::new(&self.0, WantedAccess::Known(access), timeout, label)
@@ -263,21 +250,13 @@ impl PyPathLock {
 impl PyPathLock {
     /// Returns a request for shared access, for use in `with` or `async with`.
     #[pyo3(signature = (*, timeout=None, label=None))]
-    fn read(
-        &self,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
-        #[pyo3(from_py_with = checked)] label: Option<String>,
-    ) -> PyResult<PyRequest> {
+    fn read(&self, timeout: Option<Seconds>, label: Option<Text>) -> PyResult<PyRequest> {
         self.request(LockMode::Read, timeout, label)
     }
 
     /// Returns a request for exclusive access, for use in `with` or `async with`.
     #[pyo3(signature = (*, timeout=None, label=None))]
-    fn write(
-        &self,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
-        #[pyo3(from_py_with = checked)] label: Option<String>,
-    ) -> PyResult<PyRequest> {
+    fn write(&self, timeout: Option<Seconds>, label: Option<Text>) -> PyResult<PyRequest> {
         self.request(LockMode::Write, timeout, label)
     }
 
@@ -311,18 +290,16 @@ impl PyTypedLock {
     #[pyo3(signature = (mode, *, timeout=None, label=None))]
     fn request(
         &self,
-        #[pyo3(from_py_with = checked)] mode: String,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
-        #[pyo3(from_py_with = checked)] label: Option<String>,
+        mode: Text,
+        timeout: Option<Seconds>,
+        label: Option<Text>,
     ) -> PyResult<PyRequest> {
-        let wanted = WantedAccess::Named(Arc::new((self.kind.clone(), mode)));
+        let wanted = WantedAccess::Named(Arc::new((self.kind.clone(), mode.0)));
         PyRequest::new(&self.resource, wanted, timeout, label)
     }
 
     fn __repr__(&self) -> String {
-        format!(
-            "<rmlock.TypedLock '{}' of type {:?}>",
-            self.resource.name, self.kind
-        )
+        let name = &self.resource.name;
+        format!("<rmlock.TypedLock '{name}' of type {:?}>", self.kind)
     }
 }

@@ -128,12 +128,10 @@ pub(crate) fn capture_events() {
 /// Removes and returns the queued events, each with its level.
 #[pyfunction]
 pub(crate) fn take_events() -> Vec<(u8, String)> {
-    let EventQueue {
-        mut events,
-        dropped,
-    } = mem::take(&mut *QUEUE.lock().unpoisoned());
-    if dropped > 0 {
-        events.push((WARNING, format!("{dropped} further events were not logged")));
+    let mut queue = mem::take(&mut *QUEUE.lock().unpoisoned());
+    if queue.dropped > 0 {
+        let text = format!("{} further events were not logged", queue.dropped);
+        queue.events.push((WARNING, text));
     }
-    events
+    queue.events
 }

@@ -40,6 +40,13 @@ struct MutexEntry {
     task_hold: Option<Py<PyAny>>,
 }
 
+impl MutexEntry {
+    /// Returns `true` if the lock object that created this entry has been garbage collected.
+    fn is_collected(&self) -> bool {
+        self.object.strong_count() == 0
+    }
+}
+
 /// The identifier of a thread or task, and the object that keeps it unique.
 struct MutexOwner(usize, Py<PyAny>);
 
@@ -153,9 +160,8 @@ impl PyMutex {
     /// Returns the index of the newest entry of `owner`, or else of one that any caller can end.
     /// Several owners have entries only if the older guards were released directly.
     fn find(&self, entries: &[MutexEntry], owner: &MutexOwner) -> Option<usize> {
-        let own = entries
-            .iter()
-            .rposition(|entry| self.is_owned_by(entry, owner));
+        let is_own = |entry| self.is_owned_by(entry, owner);
+        let own = entries.iter().rposition(is_own);
         if own.is_some() || self.is_reentrant {
             return own;
         }
@@ -168,9 +174,7 @@ impl PyMutex {
             ReleaseKind::Block => entries.iter().rposition(|entry| self.has_created(entry)),
             ReleaseKind::Call if self.is_reentrant => None,
             // The oldest is first, so that the release of a lost hold cannot free a newer one.
-            ReleaseKind::Call => entries
-                .iter()
-                .position(|entry| entry.object.strong_count() == 0),
+            ReleaseKind::Call => entries.iter().position(MutexEntry::is_collected),
         }
     }
 
@@ -206,14 +210,13 @@ impl PyMutex {
     fn stranded_holds(&self, py: Python<'_>) -> Vec<StrandedHold> {
         let table = TABLE.lock().unpoisoned();
         let is_other_client = |key: &MutexKey| key.lock == self.key.lock && *key != self.key;
-        let is_collected = |entry: &MutexEntry| entry.object.strong_count() == 0;
 
         let mut holds = Vec::new();
         for (key, entries) in table.iter().filter(|(key, _)| is_other_client(key)) {
-            if self.is_reentrant && !entries.iter().all(is_collected) {
+            if self.is_reentrant && !entries.iter().all(MutexEntry::is_collected) {
                 continue;
             }
-            for entry in entries.iter().filter(|entry| is_collected(entry)) {
+            for entry in entries.iter().filter(|entry| entry.is_collected()) {
                 holds.extend(entry.guards.first().map(|guard| StrandedHold {
                     key: key.clone(),
                     owner: MutexOwner(entry.owner.0, entry.owner.1.clone_ref(py)),
@@ -277,31 +280,28 @@ impl PyMutex {
             guards = self.remove_stranded(kind.py())?;
         }
 
-        match guards {
-            Some(guards) => {
-                let stranded = match guards.first() {
-                    Some(guard) if !has_own => guard.get().acquisition(),
-                    _ => None,
-                };
-                let release = |guard: &Py<PyGuard>| guard.get().leave_block(kind);
-                let outcomes: Vec<_> = guards.iter().map(release).collect();
-
-                // The warning runs Python code, so it must follow the release.
-                if let Some(acquisition) = stranded {
-                    let log = kind.py().import("rmlock._log")?;
-                    log.call_method1("released_stranded_hold", acquisition)?;
-                }
-
-                outcomes
-                    .into_iter()
-                    .collect::<PyResult<()>>()
-                    .map(|()| true)
+        let Some(guards) = guards else {
+            if !self.process.lock().unpoisoned().is_current() {
+                return Ok(false);
             }
-            None if !self.process.lock().unpoisoned().is_current() => Ok(false),
-            None => Err(UsageError::new_err(
-                "cannot release a lock that the caller has not acquired",
-            )),
+            let text = "cannot release a lock that the caller has not acquired";
+            return Err(UsageError::new_err(text));
+        };
+
+        let stranded = match guards.first() {
+            Some(guard) if !has_own => guard.get().acquisition(),
+            _ => None,
+        };
+        let release = |guard: &Py<PyGuard>| guard.get().leave_block(kind);
+        let outcomes: Vec<_> = guards.iter().map(release).collect();
+
+        // The warning runs Python code, so it must follow the release.
+        if let Some(acquisition) = stranded {
+            let log = kind.py().import("rmlock._log")?;
+            log.call_method1("released_stranded_hold", acquisition)?;
         }
+        outcomes.into_iter().collect::<PyResult<()>>()?;
+        Ok(true)
     }
 }
 

@@ -14,7 +14,7 @@ use rm_core::runtime::AcquireError;
 use rm_node::internal::any_lock::AnyMode;
 use rm_process::Unpoisoned as _;
 
-use crate::arguments;
+use crate::arguments::{self, Seconds, Text};
 use crate::backend::ConnectedClient;
 use crate::connection::ProcessConnection;
 use crate::error::{Unavailable, UsageError, invalid, not_acquired, report_misuse};
@@ -68,14 +68,14 @@ impl PyRequest {
     pub(crate) fn new(
         resource: &Arc<NamedResource>,
         wanted: WantedAccess,
-        timeout: Option<f64>,
-        label: Option<String>,
+        timeout: Option<Seconds>,
+        label: Option<Text>,
     ) -> PyResult<Self> {
         Ok(Self {
             resource: Arc::clone(resource),
             wanted,
             timeout: arguments::timeout(timeout)?,
-            label: label.map(Arc::from),
+            label: label.map(|Text(label)| label.into()),
             block: Mutex::new(WithBlock::Outside),
             was_used: AtomicBool::new(false),
         })
@@ -151,9 +151,8 @@ impl PyRequest {
             };
             let (access, domain) = (wanted.resolve(client)?, client.backend.domain());
             let claim = PyClaim {
-                resource: Arc::clone(&resource),
-                access,
                 label,
+                ..PyClaim::new(&resource, access)
             };
             let _wait = ClaimRegistration::wait(caller, claim.clone(), None);
             let granted = loop {
@@ -168,26 +167,19 @@ impl PyRequest {
                 }
                 left = time_left();
                 if left == Some(Duration::ZERO) || !can_request_again(&error) {
-                    return Err(not_acquired(
-                        "acquire",
-                        &resource.name,
-                        &error,
-                        &client.backend,
-                    ));
+                    let (name, backend) = (&resource.name, &client.backend);
+                    return Err(not_acquired("acquire", name, &error, backend));
                 }
             };
-            Ok(OperationOutput::Guard(PyGuard::new(
-                caller, claim, granted, connection,
-            )))
+            let guard = PyGuard::new(caller, claim, granted, connection);
+            Ok(OperationOutput::Guard(guard))
         }))
     }
 
     /// Starts a `with` statement. If this returns no guard, the caller passes one to `_entered`.
     fn _enter(&self, py: Python<'_>, thread: u64, task: u64) -> PyResult<Option<Py<PyGuard>>> {
-        let guard = self
-            ._try_cached(thread, task)
-            .map(|it| Py::new(py, it))
-            .transpose()?;
+        let cached = self._try_cached(thread, task);
+        let guard = cached.map(|guard| Py::new(py, guard)).transpose()?;
         let mut block = self.block.lock().unpoisoned();
         if !matches!(*block, WithBlock::Outside) {
             if let Some(guard) = &guard {
@@ -266,10 +258,8 @@ const fn can_request_again(error: &AcquireError) -> bool {
 }
 
 fn not_connected(resource: &NamedResource) -> PyErr {
-    let (name, endpoints) = (
-        &resource.name,
-        resource.client.settings.endpoints().join(","),
-    );
+    let name = &resource.name;
+    let endpoints = resource.client.settings.endpoints().join(",");
     Unavailable::new_err(format!(
         "cannot acquire '{name}': no connection to {endpoints} within the timeout; is the server \
          running, and is the address right?"

@@ -114,9 +114,8 @@ impl PyClaimTable {
     ) -> Option<&PyClaim> {
         let server = &wanted.resource.client.settings;
         let mut units_held = 0;
-        let others = self
-            .holds_of(caller)
-            .filter(|(key, _)| Some(**key) != except);
+        let holds = self.holds_of(caller);
+        let others = holds.filter(|(key, _)| Some(**key) != except);
         let mut others = others.map(|(_, held)| held);
         others.find(|held| {
             held.resource.client.settings.has_same_server(server)
@@ -126,6 +125,15 @@ impl PyClaimTable {
 }
 
 impl PyClaim {
+    /// Creates a claim without a label.
+    pub(crate) fn new(resource: &Arc<NamedResource>, access: RequestedAccess) -> Self {
+        Self {
+            resource: Arc::clone(resource),
+            access,
+            label: None,
+        }
+    }
+
     /// Returns `true` if this hold can keep `wanted` waiting. Adds its units to `units_held`.
     fn blocks(&self, wanted: &Self, units_held: &mut u64) -> bool {
         use {AnyMode as M, RequestedAccess as A};
@@ -166,16 +174,11 @@ impl PyClaim {
     }
 
     fn describe(&self) -> String {
-        let label = self
-            .label
-            .as_ref()
-            .map(|label| format!(", label \"{}\"", escape_text(label)));
-        format!(
-            "'{}' ({}{})",
-            self.resource.name,
-            self.access,
-            label.unwrap_or_default()
-        )
+        let (name, access) = (&self.resource.name, self.access);
+        match &self.label {
+            Some(label) => format!("'{name}' ({access}, label \"{}\")", escape_text(label)),
+            None => format!("'{name}' ({access})"),
+        }
     }
 }
 
@@ -196,11 +199,8 @@ pub(crate) fn take_self_waits() -> Vec<(u64, bool, String)> {
         let (caller @ PyCaller(thread, task), _) = key;
         let (wanted, _, upgraded) = claims.waits.remove(&key)?;
         let held = claims.blocker(caller, &wanted, upgraded)?;
-        let text = format!(
-            "waits for {} while it holds {}",
-            wanted.describe(),
-            held.describe(),
-        );
+        let (wanted, held) = (wanted.describe(), held.describe());
+        let text = format!("waits for {wanted} while it holds {held}");
         Some((thread, task != 0, text))
     };
     due.into_iter().filter_map(report).collect()
