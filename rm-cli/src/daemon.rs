@@ -60,6 +60,6 @@ impl Daemon {
         };
         rm_node::internal::fix_heap_thresholds();
         // Sessions run on their own threads. One thread is enough for signals and HTTP.
-        output.finish("rmd", block_on(rmd::run(told, self.types, output)))
+        output.finish(block_on(rmd::run(told, self.types, output)))
     }
 }

@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 pub(crate) use rm_node::internal::find_agent as found;
 use rm_node::internal::{create_agent_dir, default_agent_socket};
 
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
 
 /// Returns the default listen address of an agent that runs in this process.
 pub(crate) fn own_address() -> &'static str {
@@ -38,17 +38,8 @@ pub(crate) fn reject_self_as_creditor(
         return Ok(());
     };
     let error = format!("the server would borrow from itself at {own}");
-    Err(Failure::new(Exit::CONFIG, error)
+    Err(Failure::config(error)
         .hint("set --creditor to the addresses of the cluster, not to the address of this server"))
-}
-
-/// Creates the default socket directory, if `listen` contains the default agent address.
-pub(crate) fn make_dir(listen: &[String]) -> Result<(), Failure> {
-    if listen.iter().any(|one| one == own_address()) {
-        make_own_dir()
-    } else {
-        Ok(())
-    }
 }
 
 /// Creates the agent's default socket directory, unless it already exists.
@@ -65,6 +56,7 @@ pub(crate) fn make_own_dir() -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::io::exit::Exit;
 
     #[test]
     fn an_agent_does_not_borrow_from_itself() {

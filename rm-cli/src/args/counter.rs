@@ -42,13 +42,8 @@ pub(crate) struct CounterArgs {
 impl CounterArgs {
     /// Returns `true` if the options ask for more than reading the counter.
     pub(crate) fn is_change(&self) -> bool {
-        self.delete
-            || self
-                .add
-                .or(self.sub)
-                .or(self.set)
-                .or(self.at_least)
-                .is_some()
+        let operands = [self.add, self.sub, self.set, self.at_least];
+        self.delete || operands.iter().any(Option::is_some)
     }
 }
 

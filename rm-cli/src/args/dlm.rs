@@ -1,10 +1,8 @@
 //! The `libdlm` flags of `rmd`, and the flags of `rmctl dlm`.
 
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
-use std::str::FromStr;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
@@ -12,7 +10,7 @@ use rm_dlm::packet::Name;
 
 use super::parse::parse_mode;
 use crate::args::agent;
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
 
 /// The action to take against a program whose locks are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,15 +23,13 @@ pub(crate) enum LossPolicy {
     Command(String),
 }
 
-impl FromStr for LossPolicy {
-    type Err = Infallible;
-
-    fn from_str(text: &str) -> Result<Self, Infallible> {
-        Ok(match text {
+impl From<String> for LossPolicy {
+    fn from(text: String) -> Self {
+        match text.as_str() {
             "kill" => Self::Kill,
             "close" => Self::Close,
-            command => Self::Command(command.into()),
-        })
+            _ => Self::Command(text),
+        }
     }
 }
 
@@ -52,17 +48,17 @@ pub(crate) fn find_dlm_socket() -> PathBuf {
 
 /// The flags that configure an agent to serve `libdlm` programs.
 #[derive(Args, Debug)]
+#[command(next_help_heading = "libdlm programs")]
 pub(crate) struct ServingArgs {
     /// Serve programs written for libdlm, such as lvmlockd (see 'rmctl dlm exec')
-    #[arg(long, requires = "agent", help_heading = "libdlm programs")]
+    #[arg(long, requires = "agent")]
     pub(crate) dlm: bool,
     /// Path of the socket that libdlm programs connect to
     #[arg(
         long,
         env = "RM_DLM_SOCKET",
         value_name = "PATH",
-        default_value_os_t = default_dlm_socket(),
-        help_heading = "libdlm programs"
+        default_value_os_t = default_dlm_socket()
     )]
     pub(crate) dlm_socket: PathBuf,
     /// File mode of the libdlm socket. Any process that can connect can take any lock
@@ -71,8 +67,7 @@ pub(crate) struct ServingArgs {
         env = "RM_DLM_SOCKET_MODE",
         value_name = "MODE",
         default_value = "600",
-        value_parser = parse_mode,
-        help_heading = "libdlm programs"
+        value_parser = parse_mode
     )]
     pub(crate) dlm_socket_mode: u32,
     /// Cluster name to report to libdlm programs. LVM records it in each shared volume group
@@ -80,19 +75,13 @@ pub(crate) struct ServingArgs {
         long,
         env = "RM_DLM_CLUSTER",
         value_name = "NAME",
-        default_value = "rm",
-        help_heading = "libdlm programs"
+        default_value = "rm"
     )]
     pub(crate) dlm_cluster: String,
     /// Action against lock holders when this host is about to lose its locks; required with --dlm.
     /// One of: kill; close, which only closes their connections; or a shell command. Shared storage
     /// needs a command that resets the host
-    #[arg(
-        long,
-        env = "RM_DLM_ON_LOST",
-        value_name = "WHAT",
-        help_heading = "libdlm programs"
-    )]
+    #[arg(long, env = "RM_DLM_ON_LOST", value_name = "WHAT")]
     pub(crate) dlm_on_lost: Option<LossPolicy>,
 }
 
@@ -101,7 +90,7 @@ impl ServingArgs {
     /// whether storage depends on the locks.
     pub(crate) fn loss_policy(&self) -> Result<&LossPolicy, Failure> {
         self.dlm_on_lost.as_ref().ok_or_else(|| {
-            Failure::new(Exit::CONFIG, "--dlm requires --dlm-on-lost").hint(
+            Failure::config("--dlm requires --dlm-on-lost").hint(
                 "for LVM, use rmd-agent-dlm.service, which resets the host when it loses its \
                  locks; if no storage depends on the locks, pass --dlm-on-lost kill",
             )

@@ -8,8 +8,6 @@ use rm_node::Transport;
 #[cfg(feature = "rustls")]
 use rm_node::{TlsConfig, TlsFiles};
 
-#[cfg(feature = "rustls")]
-use crate::io::exit::Exit;
 use crate::io::exit::Failure;
 
 /// TLS certificates, and whether to allow plaintext connections to other machines.
@@ -64,12 +62,11 @@ impl TlsArgs {
         if let Some(name) = &self.tls_server_name {
             files = files.server_name(name);
         }
-        let mut transport = self.plain();
-        if has_some {
-            let config = TlsConfig::load(files);
-            transport = transport.tls(config.map_err(|error| Failure::new(Exit::CONFIG, error))?);
+        if !has_some {
+            return Ok(self.plain());
         }
-        Ok(transport)
+        let config = TlsConfig::load(files).map_err(Failure::config)?;
+        Ok(self.plain().tls(config))
     }
 
     #[cfg(not(feature = "rustls"))]
@@ -91,8 +88,7 @@ impl TlsArgs {
 /// the missing flag and its environment variable.
 #[cfg(feature = "rustls")]
 fn missing(what: &str) -> Failure {
-    Failure::new(
-        Exit::USAGE,
+    Failure::usage(
         "a TLS certificate and its key must be set together, but only one of them is set",
     )
     .hint(format!("also set {what}, or set neither"))

@@ -7,7 +7,6 @@ use std::os::unix::net as sync;
 use std::path::Path;
 
 use rm_node::internal::{SocketFile, place};
-use rustix::io::Errno;
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlags, SocketAddrUnix,
     SocketFlags, SocketType, bind, listen, recvmsg, send, socket_with, sockopt,
@@ -74,16 +73,9 @@ impl PacketSocket {
     /// Receives the next packet, truncated to the size of `room`. An empty result means that the
     /// peer has closed the connection.
     pub(crate) async fn receive<'a>(&self, room: &'a mut [u8]) -> io::Result<&'a [u8]> {
-        loop {
-            self.0.readable().await?;
-            match self.0.try_read(room) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                read => {
-                    let len = read?;
-                    return Ok(&room[..len]);
-                }
-            }
-        }
+        let read = || Ok(rustix::io::read(&self.0, &mut *room)?);
+        let len = self.0.async_io(Interest::READABLE, read).await?;
+        Ok(&room[..len])
     }
 
     /// Receives a packet like [`receive`](Self::receive), and also returns its sender and any
@@ -108,13 +100,8 @@ impl PacketSocket {
 
     /// Sends a packet, waiting if the socket's buffer is full.
     pub(crate) async fn send(&self, packet: &[u8]) -> io::Result<()> {
-        loop {
-            self.0.writable().await?;
-            match self.0.try_write(packet) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                written => return written.map(drop),
-            }
-        }
+        let write = || Ok(send(&self.0, packet, SendFlags::NOSIGNAL)?);
+        self.0.async_io(Interest::WRITABLE, write).await.map(drop)
     }
 }
 
@@ -150,12 +137,7 @@ impl DlmCaller {
     /// Sends a packet and returns the reply.
     pub(crate) fn call<'a>(&self, packet: &[u8], room: &'a mut [u8]) -> io::Result<&'a [u8]> {
         send(&self.0, packet, SendFlags::NOSIGNAL)?;
-        let len = loop {
-            match rustix::io::read(&self.0, &mut *room) {
-                Err(Errno::INTR) => {}
-                read => break read?,
-            }
-        };
+        let len = rustix::io::retry_on_intr(|| rustix::io::read(&self.0, &mut *room))?;
         Ok(&room[..len])
     }
 }

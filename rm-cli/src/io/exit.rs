@@ -48,14 +48,17 @@ impl Exit {
 
     /// Returns `true` if a command failed or was ended by a signal.
     pub(crate) fn is_aborted(done: &Result<Self, Failure>) -> bool {
-        !done
-            .as_ref()
-            .is_ok_and(|exit| exit.0 <= Self::signaled(0).0)
+        !matches!(done, Ok(exit) if exit.0 <= Self::signaled(0).0)
     }
 
     /// Returns the code that shells use for termination by a signal: 128 plus the signal number.
     pub(crate) fn signaled(signal: i32) -> Self {
         Self(u8::try_from(signal).map_or(u8::MAX, |signal| 128_u8.saturating_add(signal)))
+    }
+
+    /// Returns this exit code, or [`OK`](Self::OK) if the command has succeeded.
+    pub(crate) const fn unless(self, has_succeeded: bool) -> Self {
+        if has_succeeded { Self::OK } else { self }
     }
 }
 
@@ -83,6 +86,21 @@ impl Failure {
             hint: None,
             is_conflict: false,
         }
+    }
+
+    /// Creates a failure for invalid arguments.
+    pub(crate) fn usage(error: impl fmt::Display) -> Self {
+        Self::new(Exit::USAGE, error)
+    }
+
+    /// Creates a failure for an invalid configuration.
+    pub(crate) fn config(error: impl fmt::Display) -> Self {
+        Self::new(Exit::CONFIG, error)
+    }
+
+    /// Creates a failure that a later attempt may avoid.
+    pub(crate) fn unavailable(error: impl fmt::Display) -> Self {
+        Self::new(Exit::UNAVAILABLE, error)
     }
 
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {

@@ -23,6 +23,8 @@ pub(crate) const PLAIN: &str = "\u{1b}[0m";
 /// The output mode.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Output {
+    /// The name that starts each notice and error message.
+    program: &'static str,
     is_json: bool,
     /// Suppresses notices, because a full-screen view is using the terminal.
     is_quiet: bool,
@@ -47,9 +49,13 @@ pub(crate) struct NoticeLine<'a> {
 }
 
 impl Output {
+    /// The output mode of an auxiliary query, whose notices are not shown.
+    pub(crate) const QUIET: Self = Self::new("rmctl", false).quiet();
+
     /// Creates the output mode. `json` is `true` if `--json` was given.
-    pub(crate) const fn new(json: bool) -> Self {
+    pub(crate) const fn new(program: &'static str, json: bool) -> Self {
         Self {
+            program,
             is_json: json,
             is_quiet: false,
         }
@@ -82,7 +88,7 @@ impl Output {
     }
 
     /// Prints an informational message to standard error, as escaped text or as `{"notice": ..}`.
-    pub(crate) fn notice(self, program: &str, text: &str) {
+    pub(crate) fn notice(self, text: &str) {
         if self.is_quiet {
             return;
         }
@@ -90,7 +96,7 @@ impl Output {
             let (notice, doubts) = (text, &[][..]);
             print_error(&json(&NoticeLine { notice, doubts }));
         } else {
-            print_error(&format!("{program}: {}", escape_text(text)));
+            print_error(&format!("{}: {}", self.program, escape_text(text)));
         }
     }
 
@@ -101,12 +107,12 @@ impl Output {
             return print_error(&json(&NoticeLine { notice, doubts }));
         }
         for doubt in doubts {
-            self.notice("rmctl", &describe_doubt(doubt));
+            self.notice(&describe_doubt(doubt));
         }
     }
 
     /// Reports a failure to standard error, as escaped text or as JSON.
-    pub(crate) fn fail(self, program: &str, failure: &Failure) {
+    pub(crate) fn fail(self, failure: &Failure) {
         if self.is_json {
             print_error(&json(&ErrorLine {
                 error: &failure.error,
@@ -115,7 +121,7 @@ impl Output {
             return;
         }
 
-        let error = escape_text(&failure.error);
+        let (program, error) = (self.program, escape_text(&failure.error));
         print_error(&format!("{BAD}{program}:{PLAIN} {error}"));
         if let Some(hint) = &failure.hint {
             print_error(&format!("{program}: {}", escape_text(hint)));
@@ -123,12 +129,54 @@ impl Output {
     }
 
     /// Reports the failure, if any, and returns the program's exit code.
-    pub(crate) fn finish(self, program: &str, done: Result<Exit, Failure>) -> ExitCode {
+    pub(crate) fn finish(self, done: Result<Exit, Failure>) -> ExitCode {
         let exit = done.unwrap_or_else(|failure| {
-            self.fail(program, &failure);
+            self.fail(&failure);
             failure.exit
         });
         exit.into()
+    }
+}
+
+/// A list of results, which is printed as one JSON object each or as one table.
+#[derive(Debug)]
+pub(crate) struct Listing {
+    output: Output,
+    header: &'static [&'static str],
+    rows: Vec<Vec<String>>,
+}
+
+impl Listing {
+    pub(crate) const fn new(output: Output, header: &'static [&'static str]) -> Self {
+        Self {
+            output,
+            header,
+            rows: Vec::new(),
+        }
+    }
+
+    /// Prints `object` immediately in JSON mode, and adds its `row` to the table otherwise.
+    pub(crate) fn add<T: Serialize>(
+        &mut self,
+        object: T,
+        row: impl FnOnce(T) -> Vec<String>,
+    ) -> Result<(), Failure> {
+        if self.output.is_json {
+            return line(&json(&object));
+        }
+        self.rows.push(row(object));
+        Ok(())
+    }
+
+    /// Prints the table, or the notice `if_empty` if it has no rows. Does nothing in JSON mode.
+    pub(crate) fn finish(self, if_empty: Option<&str>) -> Result<(), Failure> {
+        if !self.rows.is_empty() {
+            return line(&table_with_header(self.header, self.rows));
+        }
+        if let Some(text) = if_empty.filter(|_| !self.output.is_json) {
+            self.output.notice(text);
+        }
+        Ok(())
     }
 }
 
@@ -146,7 +194,12 @@ pub(crate) fn json<T: Serialize>(object: &T) -> String {
 /// terminal.
 pub(crate) fn line(text: &str) -> Result<(), Failure> {
     let mut out = anstream::stdout();
-    let written = writeln!(out, "{text}").and_then(|()| out.flush());
+    check_written(writeln!(out, "{text}").and_then(|()| out.flush()))
+}
+
+/// Checks the result of a write to standard output. A broken pipe only means that the reader has
+/// stopped early.
+pub(crate) fn check_written(written: io::Result<()>) -> Result<(), Failure> {
     match written {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             Err(Failure::system("cannot write to standard output", &error))
@@ -203,6 +256,20 @@ pub(crate) fn table(rows: &[Vec<String>]) -> String {
     // Remove the last line break.
     text.pop();
     String::from_utf8(text).expect("the cells and the padding are UTF-8")
+}
+
+/// Formats `rows` as a [`table`] below the column names in `header`.
+pub(crate) fn table_with_header(
+    header: &[&str],
+    rows: impl IntoIterator<Item = Vec<String>>,
+) -> String {
+    let header = header.iter().map(|&name| name.into()).collect();
+    table(&Vec::from_iter(std::iter::once(header).chain(rows)))
+}
+
+/// Formats `items` with `separator` between them.
+pub(crate) fn join(items: impl IntoIterator<Item: ToString>, separator: &str) -> String {
+    Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(separator)
 }
 
 /// Formats `count` followed by the noun `one` if it is 1, and by `many` otherwise. The count may

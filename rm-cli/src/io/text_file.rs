@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::io::{ErrorKind, Read as _};
 use std::path::Path;
 
-use super::exit::{Exit, Failure};
+use super::exit::Failure;
 
 /// Maximum size of a text file, in bytes.
 pub(crate) const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -27,7 +27,7 @@ pub(crate) fn line_of(text: &str, at: usize) -> usize {
 pub(crate) fn read(path: &Path, what: &str, hint: &str) -> Result<String, Failure> {
     let unreadable = |error: &dyn Display| {
         let error = format!("cannot read the {what} in {}: {error}", path.display());
-        Failure::new(Exit::CONFIG, error).hint(hint)
+        Failure::config(error).hint(hint)
     };
     let file = std::fs::File::open(path).map_err(|error| unreadable(&error))?;
     let (mut file, mut text) = (file.take(FILE_BYTES_MAX + 1), String::new());
@@ -42,4 +42,10 @@ pub(crate) fn read(path: &Path, what: &str, hint: &str) -> Result<String, Failur
         }
         Err(error) => Err(unreadable(&error)),
     }
+}
+
+/// Returns a failure for a mistake at the byte offset `at` of `text`, which was read from `path`.
+pub(crate) fn mistake(path: &Path, text: &str, at: usize, error: &dyn Display) -> Failure {
+    let (path, line) = (path.display(), line_of(text, at));
+    Failure::config(format_args!("{path}:{line}: {error}"))
 }

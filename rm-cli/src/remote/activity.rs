@@ -10,6 +10,7 @@ use rm_types::PathType;
 
 use super::contact::not_understood;
 use super::keys::is_wait_for;
+use super::pages::Inspector as _;
 use super::pages::Pages;
 use super::servers::{ServerConnection, Servers};
 use crate::io::exit::Failure;
@@ -203,11 +204,7 @@ async fn oldest_waits(
         })
     };
     let is_request = |entry: &Entry| entry.kind == EntryKind::Waits;
-    let waits = view
-        .entries
-        .into_iter()
-        .filter(is_request)
-        .filter_map(as_wait);
+    let requests = view.entries.into_iter().filter(is_request);
     let count = ADDED_WAITS_MAX.min(lock.waiting as usize);
-    Ok(waits.take(count).collect())
+    Ok(requests.filter_map(as_wait).take(count).collect())
 }

@@ -45,10 +45,13 @@ pub(crate) async fn open_first(addresses: &[String]) -> Result<(String, Operator
         attempts.push(async move { Ok((address.clone(), open(address).await?)) });
     }
 
-    first_success(attempts).await.map_err(|mut failures| {
-        let last = failures.pop();
-        last.unwrap_or_else(|| Failure::new(Exit::USAGE, "no address was given"))
-    })
+    first_success(attempts).await.map_err(last_failure)
+}
+
+/// Returns the failure of the last attempt to connect.
+fn last_failure(mut failures: Vec<Failure>) -> Failure {
+    let last = failures.pop();
+    last.unwrap_or_else(|| Failure::usage("no address was given"))
 }
 
 /// Returns the server's state and its view of its cluster. A relay belongs to no cluster.
@@ -92,10 +95,8 @@ pub(super) async fn open_creditor(
     let is_cluster = known.as_ref().is_some_and(|view| !view.is_standalone());
     let mut addresses: Vec<String> = configured.split(',').map(String::from).collect();
     if is_cluster {
-        let others = members.map(|member| member.address.clone());
-        let others: Vec<String> = others
-            .filter(|address| !addresses.contains(address))
-            .collect();
+        let mut others = Vec::from_iter(members.map(|member| member.address.clone()));
+        others.retain(|address| !addresses.contains(address));
         addresses.extend(others);
     }
 
@@ -104,13 +105,7 @@ pub(super) async fn open_creditor(
         attempts.push(async move { Ok((open_member(address, known).await?, index)) });
     }
 
-    let (operator, index) =
-        first_success(attempts)
-            .await
-            .map_err(|mut failures: Vec<Failure>| {
-                let last = failures.pop();
-                last.expect("splitting a string gives at least one address")
-            })?;
+    let (operator, index) = first_success(attempts).await.map_err(last_failure)?;
     Ok((operator, addresses.split_off(index)))
 }
 
@@ -143,7 +138,7 @@ pub(crate) async fn order(
                     })?;
             }
             Outcome::Refused { text } => {
-                return Err(Failure::new(Exit::UNAVAILABLE, escape_text(&text)));
+                return Err(Failure::unavailable(escape_text(&text)));
             }
             // `NotAllowed` is not expected here, because the operator connection reports it as an
             // error.
@@ -154,7 +149,7 @@ pub(crate) async fn order(
         }
     }
     let error = "the servers keep redirecting the command to each other, because their views currently differ";
-    Err(Failure::new(Exit::UNAVAILABLE, error).hint("try again in a few seconds"))
+    Err(Failure::unavailable(error).hint("try again in a few seconds"))
 }
 
 /// Connects to `address`, which a server with the view `known` has named as a member's address.
@@ -165,7 +160,7 @@ pub(super) async fn open_member(address: &str, known: Option<&View>) -> Result<O
     if (known.zip(theirs)).is_some_and(|(known, theirs)| known.has_other_origin(&theirs)) {
         operator.close().await;
         let error = format!("another lock service answers at {}", escape_text(address));
-        return Err(Failure::new(Exit::UNAVAILABLE, error));
+        return Err(Failure::unavailable(error));
     }
     Ok(operator)
 }
@@ -189,10 +184,8 @@ pub(crate) fn not_understood() -> Failure {
 
 /// Returns `user@host`, which identifies the sender of a command.
 fn me() -> String {
-    let user = ["USER", "LOGNAME"]
-        .into_iter()
-        .find_map(|name| std::env::var(name).ok());
-    let user = user.unwrap_or_else(|| format!("uid {}", rustix::process::getuid().as_raw()));
+    let user = std::env::var("USER").or_else(|_| std::env::var("LOGNAME"));
+    let user = user.unwrap_or_else(|_| format!("uid {}", rustix::process::getuid().as_raw()));
     format!("{user}@{}", host_name())
 }
 
@@ -202,4 +195,11 @@ pub(crate) fn awaited_clients(view: &MembersView) -> Option<String> {
     let warning =
         warnings.find(|warning| WarningKind::of(warning) == WarningKind::AwaitedClients)?;
     Some(escape_text(warning))
+}
+
+/// Queries the cluster's members, and then closes the connection.
+pub(crate) async fn members_once(mut operator: Operator) -> Result<MembersView, Failure> {
+    let answer = members(&mut operator).await;
+    operator.close().await;
+    answer
 }

@@ -6,7 +6,7 @@ use rm_node::client::DEFAULT_ENDPOINT;
 use rm_node::{Address, Transport};
 
 use crate::args::{agent, mask_passwords};
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
 
 /// The transport for all connections of this process. It is set once from the flags, before the
 /// first connection.
@@ -29,22 +29,21 @@ pub(crate) fn addresses(endpoints: &[String]) -> Result<Vec<String>, Failure> {
     let mut endpoints = endpoints.to_vec();
     mask_passwords(&mut endpoints);
     // Skip empty entries, which occur if `RM_ENDPOINTS` is set to the empty string.
-    let mut addresses = Vec::new();
-    for endpoint in endpoints.iter().filter(|endpoint| !endpoint.is_empty()) {
+    endpoints.retain(|endpoint| !endpoint.is_empty());
+    for endpoint in &endpoints {
         is_address(endpoint)?;
-        addresses.push(endpoint.clone());
     }
-    if addresses.is_empty() {
-        addresses.push(agent::found().unwrap_or_else(|| DEFAULT_ENDPOINT.into()));
+    if endpoints.is_empty() {
+        endpoints.push(agent::found().unwrap_or_else(|| DEFAULT_ENDPOINT.into()));
     }
-    Ok(addresses)
+    Ok(endpoints)
 }
 
 /// Checks the syntax of an address, so that a typo fails immediately instead of after seconds of
 /// retries.
 fn is_address(endpoint: &str) -> Result<(), Failure> {
     endpoint.parse::<Address>().map(drop).map_err(|error| {
-        Failure::new(Exit::USAGE, error).hint(format!(
+        Failure::usage(error).hint(format!(
             "set --endpoints or RM_ENDPOINTS to HOST:PORT, such as {DEFAULT_ENDPOINT}, or to \
              unix:PATH"
         ))
@@ -54,6 +53,7 @@ fn is_address(endpoint: &str) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::io::exit::Exit;
 
     #[test]
     fn invalid_address_is_a_usage_error_with_a_hint() {

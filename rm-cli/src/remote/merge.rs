@@ -51,10 +51,8 @@ impl<'a, A: Inspector> Merge<'a, A> {
         };
         let mut next = Vec::new();
         for list in &mut self.0 {
-            next.extend(
-                list.ahead
-                    .extract_if(.., |summary| place(summary) <= place(&last)),
-            );
+            let is_due = |summary: &mut Summary| place(summary) <= place(&last);
+            next.extend(list.ahead.extract_if(.., is_due));
         }
         next.sort_by(|one, other| place(one).cmp(&place(other)));
         next.dedup_by(|one, other| place(one) == place(other));
@@ -67,7 +65,7 @@ impl<'a, A: Inspector> Merge<'a, A> {
     }
 }
 
-fn place(summary: &Summary) -> (TypeId, &ResourceKey) {
+pub(super) fn place(summary: &Summary) -> (TypeId, &ResourceKey) {
     (summary.type_id, &summary.key)
 }
 

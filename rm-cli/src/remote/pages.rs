@@ -6,8 +6,8 @@
 use rm_core::id::{NAME_BYTES_MAX, ResourceKey, TypeId};
 use rm_core::inspect::{Answer, LIST_MAX, Query, Summary};
 use rm_core::resource::ResourceType as _;
+use rm_node::Client;
 use rm_node::error::InspectError;
-use rm_node::{Client, Operator};
 use rm_types::SemaphoreType;
 
 use super::contact::not_understood;
@@ -20,12 +20,6 @@ const TYPES_MAX: usize = 256;
 pub(crate) trait Inspector {
     /// Sends a query and returns the response.
     async fn ask(&mut self, query: Query) -> Result<Answer, InspectError>;
-}
-
-impl Inspector for Operator {
-    async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
-        Self::ask(self, query).await
-    }
 }
 
 impl Inspector for &Client {
@@ -128,22 +122,23 @@ async fn semaphores(
     let units_at = prefix.len();
     let mut pages = Pages::from_type(SemaphoreType::ID, prefix);
     while let Some(page) = pages.next(server).await? {
-        let is_past = page
-            .last()
-            .is_none_or(|last| last.type_id > SemaphoreType::ID);
+        let last_type = page.last().map(|last| last.type_id);
         found.extend(page.into_iter().filter(|summary| {
             let units = summary.key.as_bytes().get(units_at..);
             let is_number = units.is_some_and(|units| units.iter().all(u8::is_ascii_digit));
             summary.type_id == SemaphoreType::ID && is_number
         }));
-        if is_past {
+        if last_type.is_none_or(|last_type| last_type > SemaphoreType::ID) {
             break;
         }
     }
     Ok(found)
 }
 
-async fn list(server: &mut impl Inspector, query: Query) -> Result<(Vec<Summary>, bool), Failure> {
+pub(super) async fn list(
+    server: &mut impl Inspector,
+    query: Query,
+) -> Result<(Vec<Summary>, bool), Failure> {
     match server.ask(query).await? {
         Answer::List { resources, more } => Ok((resources, more)),
         _ => Err(not_understood()),

@@ -16,8 +16,8 @@ use tokio::time::timeout;
 
 use super::contact::{RELAYS_MAX, TIMEOUT, look_up, probe};
 use super::endpoints::{addresses, transport};
-use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, escape_text};
+use crate::io::exit::Failure;
+use crate::io::output::{Output, escape_text, join};
 
 /// The remedy for [`SeveralServices`].
 pub(crate) const ADVICE: &str = "put only one of them behind each name, proxy and list of \
@@ -79,11 +79,11 @@ pub(super) async fn find_second(
             "{} did not answer; if it belongs to another lock service, the lock may be held there",
             escape_text(endpoint)
         );
-        output.notice("rmctl", &text);
+        output.notice(&text);
     }
 
     let found = check(survey.servers.iter());
-    Ok(found.map(|found| Failure::new(Exit::USAGE, escape_text(&found.text)).hint(ADVICE)))
+    Ok(found.map(|found| Failure::usage(escape_text(&found.text)).hint(ADVICE)))
 }
 
 /// Fails unless at least half of `endpoints` lead to the standalone server that has answered at
@@ -146,14 +146,9 @@ impl ServiceSurvey {
     /// Returns the endpoints that did not answer and that no view lists as a member's address.
     fn unidentified(&self) -> impl Iterator<Item = &String> {
         // If access rules or a firewall hide all servers, no endpoint stands out.
-        let knows_service = self
-            .servers
-            .iter()
-            .any(|server| server.role != NodeRole::Relay);
-        let views = self
-            .servers
-            .iter()
-            .filter_map(|server| server.view.as_deref());
+        let servers = &self.servers;
+        let knows_service = servers.iter().any(|server| server.role != NodeRole::Relay);
+        let views = servers.iter().filter_map(|server| server.view.as_deref());
         let members = views.flat_map(View::members);
         let listed: BTreeSet<_> = members.map(|member| &member.address).collect();
 
@@ -172,26 +167,18 @@ fn is_ignored_by(relay: &MembersView, server: &MembersView) -> bool {
 
 /// Returns the answers of all servers that can be reached through `endpoints`.
 pub(crate) async fn survey(endpoints: &[String]) -> Vec<MembersView> {
-    let mut surveys = TaskSet::default();
-    for endpoint in endpoints {
-        let endpoint = endpoint.clone();
-        surveys.spawn(async move {
-            look_up(&endpoint).await;
-            ask_routes(&endpoint, SurveyLimits::NONE).await
-        });
-    }
-    surveys.join_all().await.concat()
+    let surveys = endpoints.iter().cloned().map(|endpoint| async move {
+        look_up(&endpoint).await;
+        ask_routes(&endpoint, SurveyLimits::NONE).await
+    });
+    TaskSet::from_iter(surveys).join_all().await.concat()
 }
 
 /// Returns the endpoints from which the relays among `servers` borrow.
 pub(crate) fn creditors(servers: &[MembersView]) -> Vec<String> {
-    let endpoints = servers
-        .iter()
-        .flat_map(|it| it.creditor.split_terminator(','));
-    BTreeSet::from_iter(endpoints)
-        .into_iter()
-        .map(String::from)
-        .collect()
+    let lists = servers.iter().map(|server| &server.creditor);
+    let endpoints = lists.flat_map(|list| list.split_terminator(','));
+    Vec::from_iter(BTreeSet::from_iter(endpoints.map(String::from)))
 }
 
 /// Returns the answers that arrive from the addresses of `endpoint` within `limits`.
@@ -247,11 +234,8 @@ pub(crate) fn check<'a>(servers: impl Iterator<Item = &'a MembersView>) -> Optio
             0 => "standalone",
             _ => "servers of different lock services",
         };
-        let names = standalone.iter().map(|(name, _)| name.as_str());
-        let names: Vec<_> = names
-            .chain(clusters.iter().map(|(name, _)| name.as_str()))
-            .collect();
-        let names = names.join(" and ");
+        let names = standalone.iter().map(|(name, _)| name);
+        let names = join(names.chain(clusters.iter().map(|(name, _)| name)), " and ");
         SeveralServices {
             has_standalone: !standalone.is_empty(),
             text: format!("{names} are {kind}: each would lend the same lock"),

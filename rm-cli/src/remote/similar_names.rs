@@ -11,7 +11,7 @@ use crate::io::output::{Output, readable};
 pub(crate) async fn notice_similar(servers: &mut Servers, name: &ResourceKey, output: Output) {
     // Omit the suggestion on errors, because the main query has already succeeded.
     if let Ok(Some(similar)) = similar(servers, name).await {
-        output.notice("rmctl", &format!("did you mean {similar}?"));
+        output.notice(&format!("did you mean {similar}?"));
     }
 }
 

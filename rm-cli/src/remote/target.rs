@@ -28,10 +28,6 @@ pub(crate) enum QueryTarget {
 }
 
 impl QueryTarget {
-    pub(crate) async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
-        self.send(query).await.map(root_path::rename_modes)
-    }
-
     async fn send(&mut self, query: Query) -> Result<Answer, InspectError> {
         match self {
             Self::Operators(operator) => {
@@ -85,6 +81,6 @@ pub(crate) fn redact_for_http(node: &Node, mut answer: Answer) -> Answer {
 
 impl Inspector for QueryTarget {
     async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
-        Self::ask(self, query).await
+        self.send(query).await.map(root_path::rename_modes)
     }
 }

@@ -1,7 +1,5 @@
 //! Cluster membership, formatted as text or as a JSON [`MembersLine`].
 
-use std::fmt::Write as _;
-
 use rm_core::inspect::{CoordinatorView, MembersView, NodeRole, NodeState};
 use rm_core::view::{Member, MemberState};
 use schemars::JsonSchema;
@@ -90,30 +88,22 @@ pub(crate) fn describe(view: &MembersView) -> String {
             table(view, cluster.members()),
         ),
     };
-    let mut say = |line: &str| write!(text, "\n{line}").expect("writing to a string cannot fail");
-    say(&format!("{node} is {}", describe_state(view.standing)));
+    text += &format!("\n{node} is {}", describe_state(view.standing));
     if !view.missing.is_empty() {
-        let missing: Vec<_> = view.missing.iter().map(|name| escape_text(name)).collect();
-        say(&format!("waiting for reports from {}", missing.join(", ")));
+        let missing = view.missing.iter().map(|name| escape_text(name));
+        text += &format!("\nwaiting for reports from {}", output::join(missing, ", "));
     }
     if let Some(good_for) = view.good_for {
-        say(&format!(
-            "membership valid for another {}",
-            duration(good_for)
-        ));
+        text += &format!("\nmembership valid for another {}", duration(good_for));
     }
     if !view.grace.is_zero() && view.missing.is_empty() {
         let grace = duration(view.grace);
-        say(&format!(
-            "grace period: unreported credit may be in use for another {grace}"
-        ));
+        text += &format!("\ngrace period: unreported credit may be in use for another {grace}");
     }
-    say(&describe_coordinator(&view.coordinator));
-    text
+    text + "\n" + &describe_coordinator(&view.coordinator)
 }
 
 fn table(view: &MembersView, members: &[Member]) -> String {
-    let header = ["NAME", "REG", "ADDRESS", "STATE", "WEIGHT"].map(String::from);
     let rows = members.iter().map(|member| {
         vec![
             readable(&member.name),
@@ -124,26 +114,23 @@ fn table(view: &MembersView, members: &[Member]) -> String {
             member.weight.to_string(),
         ]
     });
-    let rows: Vec<_> = std::iter::once(header.to_vec()).chain(rows).collect();
-    output::table(&rows)
+    output::table_with_header(&["NAME", "REG", "ADDRESS", "STATE", "WEIGHT"], rows)
 }
 
 fn describe_coordinator(coordinator: &CoordinatorView) -> String {
     let mut text = format!("coordinator: {}", escape_text(&coordinator.kind));
     if !coordinator.version.is_empty() {
-        write!(text, " {}", escape_text(&coordinator.version))
-            .expect("writing to a string cannot fail");
+        text += &format!(" {}", escape_text(&coordinator.version));
     }
     if !coordinator.is_connected {
         text.push_str(UNAVAILABLE_SUFFIX);
     }
     if !coordinator.last_error.is_empty() {
         let error = escape_text(&coordinator.last_error);
-        write!(text, ", last error: {error}").expect("writing to a string cannot fail");
+        text += &format!(", last error: {error}");
     }
     for warning in &coordinator.warnings {
-        write!(text, "\nwarning: {}", escape_text(warning))
-            .expect("writing to a string cannot fail");
+        text += &format!("\nwarning: {}", escape_text(warning));
     }
     text
 }
@@ -173,10 +160,7 @@ impl MembersLine {
             epoch: cluster.map_or(0, |cluster| cluster.epoch()),
             founded: cluster.map_or(0, |cluster| cluster.founded()),
             lease_ms: cluster.map_or(0, |cluster| millis(cluster.lease().length())),
-            members: members
-                .iter()
-                .map(|one| MemberLine::new(view, one))
-                .collect(),
+            members: Vec::from_iter(members.iter().map(|one| MemberLine::new(view, one))),
             missing: view.missing.clone(),
             good_for_ms: view.good_for.map(millis),
             coordinator: CoordinatorLine::from(&view.coordinator),

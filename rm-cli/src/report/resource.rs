@@ -1,8 +1,6 @@
 //! The state of one resource, formatted as text or as a JSON [`SummaryLine`] or [`ShowLine`].
 
-use std::fmt::Write as _;
-
-use rm_core::id::{ResourceKey, TypeId};
+use rm_core::id::TypeId;
 use rm_core::inspect::{Entry, EntryKind, ResourceView, Summary};
 use rm_node::internal::{BEFORE_RESTART, is_redundant};
 use schemars::JsonSchema;
@@ -86,38 +84,22 @@ pub(crate) struct EntryLine {
     lease_left_ms: Option<u64>,
 }
 
-/// Returns an empty view for a name that matches no resource of any type.
-pub(crate) fn unknown(name: &ResourceKey) -> ResourceView {
-    ResourceView {
-        type_id: TypeId(0),
-        type_name: String::new(),
-        key: name.clone(),
-        entries: Vec::new(),
-        omitted: 0,
-        omitted_caches: 0,
-        fence: 0,
-    }
-}
-
 /// Describes the holders, caching nodes and waiters of a resource with entries, one per line.
 pub(crate) fn describe(view: &ResourceView) -> String {
     let name = readable(view.key.as_bytes());
-    let mut text = format!(
-        "{name} ({}), fence {}",
-        escape_text(&view.type_name),
-        view.fence
-    );
+    let type_name = escape_text(&view.type_name);
+    let mut text = format!("{name} ({type_name}), fence {}", view.fence);
     let entries = view.entries.iter();
     for entry in entries.filter(|entry| !is_redundant(entry, &view.entries)) {
         let line = describe_entry(view.type_id, entry);
-        write!(text, "\n  {line}").expect("writing to a string cannot fail");
+        text += &format!("\n  {line}");
     }
     if view.omitted_caches > 0 {
         let caches = plural(view.omitted_caches, "more node has", "more nodes have");
-        write!(text, "\n  {caches} it cached").expect("writing to a string cannot fail");
+        text += &format!("\n  {caches} it cached");
     }
     if view.omitted > 0 {
-        write!(text, "\n  and {} more", view.omitted).expect("writing to a string cannot fail");
+        text += &format!("\n  and {} more", view.omitted);
     }
     text
 }
@@ -156,17 +138,17 @@ fn describe_entry(type_id: TypeId, entry: &Entry) -> String {
         EntryKind::Waits => format!("{node} {}, for {age}", usage.waits()),
     };
     if entry.guards > 1 {
-        write!(text, ", {} times", entry.guards).expect("writing to a string cannot fail");
+        text += &format!(", {} times", entry.guards);
     }
     if let Some(left) = entry.lease_left {
         let left = duration(left);
-        write!(text, "; its lease expires within {left}").expect("writing to a string cannot fail");
+        text += &format!("; its lease expires within {left}");
     }
     if let Some(fence) = entry.fence {
-        write!(text, ", fence {fence}").expect("writing to a string cannot fail");
+        text += &format!(", fence {fence}");
     }
     if !entry.label.is_empty() {
-        write!(text, ": {}", escape_text(&entry.label)).expect("writing to a string cannot fail");
+        text += &format!(": {}", escape_text(&entry.label));
     }
     text
 }
@@ -193,9 +175,7 @@ impl From<&ResourceView> for ShowLine {
             known: !view.entries.is_empty() || view.fence > 0,
             fence: view.fence,
             fence_text: view.fence.to_string(),
-            entries: listed_entries(view)
-                .map(|(_, entry)| entry.into())
-                .collect(),
+            entries: Vec::from_iter(listed_entries(view).map(|(_, entry)| entry.into())),
             omitted_caches: view.omitted_caches,
             omitted: view.omitted,
         }
@@ -230,17 +210,18 @@ impl From<&Entry> for EntryLine {
 mod tests {
     use std::time::Duration;
 
-    use rm_core::id::NodeId;
+    use rm_core::id::{NodeId, ResourceKey};
 
     use super::*;
     use crate::io::output;
+    use crate::report::why::graph::empty_view;
 
     fn view(entries: Vec<Entry>) -> ResourceView {
         ResourceView {
             type_name: "rw-lock".into(),
             entries,
             fence: 7,
-            ..unknown(&ResourceKey::new(b"volumes/42").unwrap())
+            ..empty_view(&ResourceKey::new(b"volumes/42").unwrap())
         }
     }
 

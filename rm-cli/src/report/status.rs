@@ -50,8 +50,13 @@ pub(crate) struct StatusLine {
 
 /// Returns `true` if `status` has a nonzero counter called `name`.
 pub(crate) fn is_set(status: &StatusView, name: &str) -> bool {
-    let mut counters = status.counters.iter();
-    counters.any(|(counter, value)| counter == name && *value > 0)
+    counter(status, name) > 0
+}
+
+/// Returns the value of the status counter `name`, or 0 if the server does not report it.
+pub(crate) fn counter(status: &StatusView, name: &str) -> u64 {
+    let found = status.counters.iter().find(|(counter, _)| counter == name);
+    found.map_or(0, |(_, value)| *value)
 }
 
 /// Returns the machine-readable name of a role.
@@ -114,10 +119,7 @@ fn summarize(status: &StatusView) -> String {
         NodeState::Leaving => "is shutting down".into(),
         NodeState::Outside => "is outside its cluster, so it grants no locks".into(),
     };
-    let mut counters = status.counters.iter();
-    let waiting = counters
-        .find(|(name, _)| name == "waiting")
-        .map_or(0, |it| it.1);
+    let waiting = counter(status, "waiting");
     let mut text = format!(
         "{} is {role} and {state}.\nIt has {}, {} and {}.",
         escape_text(&status.name),

@@ -191,9 +191,7 @@ impl BenchReport {
             let (p50, p99, max) = (time(line.p50_ns), time(line.p99_ns), time(line.max_ns));
             vec![name.into(), p50, p99, max, line.samples.to_string()]
         });
-        let header = ["ACQUIRE + RELEASE", "P50", "P99", "MAX", "SAMPLES"].map(String::from);
-        let rows = std::iter::once(header.to_vec()).chain(rows);
-        output::table(&rows.collect::<Vec<_>>())
+        output::table_with_header(&["ACQUIRE + RELEASE", "P50", "P99", "MAX", "SAMPLES"], rows)
     }
 }
 

@@ -58,7 +58,7 @@ pub(crate) async fn run(
     // If the flush fails, the disconnect tries again to return the value.
     if args.is_change() && counter.timeout(FLUSH_MAX).flush().await.is_err() && counted.is_ok() {
         let text = "the server has not confirmed the new value, so the counter may be in doubt";
-        output.notice("rmctl", text);
+        output.notice(text);
     }
     disconnect(&client, counted.is_err()).await;
     let number = counted?;
@@ -104,13 +104,11 @@ fn failure(args: &CounterArgs, error: &CounterError) -> Failure {
                  NODE:KEY=N'",
             )
         }
-        CounterError::OtherWidth { is, .. } => {
-            Failure::new(Exit::USAGE, format_args!("{name} has {is}"))
-                .hint(format!("pass --bits {}", is.bits()))
-        }
+        CounterError::OtherWidth { is, .. } => Failure::usage(format_args!("{name} has {is}"))
+            .hint(format!("pass --bits {}", is.bits())),
         CounterError::Underflow { .. } => {
             Failure::new(Exit::NOT_DONE, format_args!("{name}: {error}"))
         }
-        _ => Failure::new(Exit::USAGE, format_args!("{name}: {error}")),
+        _ => Failure::usage(format_args!("{name}: {error}")),
     }
 }

@@ -20,7 +20,7 @@ use crate::host::dlm_files::Files;
 use crate::host::dlm_socket::DlmCaller;
 use crate::io::exit::{Exit, Failure};
 use crate::io::inherited;
-use crate::io::output::{self, Output, hex, readable};
+use crate::io::output::{Listing, Output, hex, readable};
 
 /// The hint shown when the daemon is unreachable.
 const NO_DAEMON: &str =
@@ -47,8 +47,18 @@ pub(crate) fn run(args: DlmArgs, output: Output) -> Result<Exit, Failure> {
     let socket = args.socket.unwrap_or_else(find_dlm_socket);
     match args.command {
         DlmCommand::Ls => list(&socket, output),
-        DlmCommand::Join { name } => join(&socket, &name),
-        DlmCommand::Leave { force, name } => leave(&socket, &name, force),
+        DlmCommand::Join { name } => {
+            let open = Open {
+                version: VERSION,
+                how: 1,
+                name,
+            };
+            done(&socket, &name, Request::Open(open))
+        }
+        DlmCommand::Leave { force, name } => {
+            let is_forced = force.into();
+            done(&socket, &name, Request::Leave(Leave { is_forced, name }))
+        }
         DlmCommand::Exec { library, command } => Err(exec(&socket, &library, &command)),
     }
 }
@@ -75,7 +85,7 @@ fn call(daemon: &DlmCaller, request: Request) -> Result<Answer, Failure> {
 fn list(socket: &Path, output: Output) -> Result<Exit, Failure> {
     let daemon = connect(socket)?;
     let mut after = Name::default();
-    let mut rows = vec![["LOCKSPACE", "LOCKS"].map(String::from).to_vec()];
+    let mut listing = Listing::new(output, &["LOCKSPACE", "LOCKS"]);
     loop {
         let list = List {
             version: VERSION,
@@ -93,38 +103,11 @@ fn list(socket: &Path, output: Output) -> Result<Exit, Failure> {
             name_hex: hex(after.as_slice()),
             locks: answer.result,
         };
-        if output.is_json() {
-            output::line(&output::json(&line))?;
-        } else {
-            rows.push(vec![line.name, line.locks.to_string()]);
-        }
+        listing.add(line, |line| vec![line.name, line.locks.to_string()])?;
     }
-    if output.is_json() {
-        return Ok(Exit::OK);
-    }
-    if rows.len() == 1 {
-        output.notice("rmctl", "this host has not joined any lockspace");
-        return Ok(Exit::OK);
-    }
-    output::line(&output::table(&rows))?;
+
+    listing.finish(Some("this host has not joined any lockspace"))?;
     Ok(Exit::OK)
-}
-
-fn join(socket: &Path, name: &Name) -> Result<Exit, Failure> {
-    let open = Open {
-        version: VERSION,
-        how: 1,
-        name: *name,
-    };
-    done(socket, name, Request::Open(open))
-}
-
-fn leave(socket: &Path, name: &Name, is_forced: bool) -> Result<Exit, Failure> {
-    let leave = Leave {
-        is_forced: is_forced.into(),
-        name: *name,
-    };
-    done(socket, name, Request::Leave(leave))
 }
 
 fn done(socket: &Path, name: &Name, request: Request) -> Result<Exit, Failure> {
@@ -173,11 +156,11 @@ fn exec(socket: &Path, library: &Path, command: &[OsString]) -> Failure {
     let files = Files::root(socket);
     if !files.is_dir() {
         let error = format!("{} does not exist", files.display());
-        return Failure::new(Exit::UNAVAILABLE, error).hint(NO_DAEMON);
+        return Failure::unavailable(error).hint(NO_DAEMON);
     }
     if !library.join("libdlm.so.3").exists() {
         let error = format!("there is no libdlm.so.3 in {}", library.display());
-        return Failure::new(Exit::CONFIG, error)
+        return Failure::config(error)
             .hint("install the package rmd, or name the directory with --library");
     }
     if let Err(error) = show(&files) {
@@ -200,23 +183,13 @@ fn show(files: &Path) -> io::Result<()> {
     let nothing = None::<&str>;
     unshare(CloneFlags::CLONE_NEWNS)?;
     // Later mounts propagate into this namespace, but not out of it.
-    mount(
-        nothing,
-        "/",
-        nothing,
-        MsFlags::MS_REC | MsFlags::MS_SLAVE,
-        nothing,
-    )?;
+    let propagation = MsFlags::MS_REC | MsFlags::MS_SLAVE;
+    mount(nothing, "/", nothing, propagation, nothing)?;
     if !Path::new(CONFIG).is_dir() {
         // This kernel has no configfs, so create the mount point on a tmpfs.
         let parent = Path::new(CONFIG).parent().unwrap_or(Path::new("/sys"));
-        mount(
-            Some("none"),
-            parent,
-            Some("tmpfs"),
-            MsFlags::empty(),
-            nothing,
-        )?;
+        let (source, file_system) = (Some("none"), Some("tmpfs"));
+        mount(source, parent, file_system, MsFlags::empty(), nothing)?;
         fs::create_dir(CONFIG)?;
     }
     mount(Some(files), CONFIG, nothing, MsFlags::MS_BIND, nothing)?;

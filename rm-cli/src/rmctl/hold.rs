@@ -6,15 +6,15 @@
 
 use std::time::Duration;
 
-use rm_node::Client;
+use rm_core::id::ResourceKey;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::lock::acquire::{self, Taken};
+use super::lock::acquire::{self, LockRequest, Taken};
 use super::lock::selection::Selection;
 use crate::args::HoldArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, escape_text, hex, readable};
+use crate::io::output::{Output, escape_text, hex, join, readable};
 use crate::io::signals::{ENDING, Signals};
 use crate::io::stdin;
 use crate::remote::connect::{Reclaim, SessionOptions, disconnect};
@@ -88,33 +88,32 @@ pub(crate) async fn run(
         client = session.connect(endpoints, limit, output) => client?,
         signal = signals.next() => return Ok(Exit::signaled(signal.as_raw())),
     };
-    let taking = acquire::take(
-        &client,
+    let request = LockRequest {
+        client: &client,
         endpoints,
-        &names,
-        (selection, &args.wanted),
+        selection,
+        args: &args.wanted,
         limit,
         output,
-    );
-    let done = hold(&client, taking, args, &mut signals, output).await;
+    };
+    let done = hold(request, &names, &mut signals).await;
     disconnect(&client, Exit::is_aborted(&done)).await;
     done
 }
 
 async fn hold(
-    client: &Client,
-    taking: impl Future<Output = Result<Taken, Failure>>,
-    args: &HoldArgs,
+    request: LockRequest<'_>,
+    names: &[ResourceKey],
     signals: &mut Signals,
-    output: Output,
 ) -> Result<Exit, Failure> {
+    let (client, output) = (request.client, request.output);
     let mut closed = stdin::closed();
     let taken: Taken = tokio::select! {
-        taken = taking => taken?,
+        taken = request.take(names) => taken?,
         signal = signals.next() => return Ok(Exit::signaled(signal.as_raw())),
         _ = &mut closed => {
             let error = "standard input closed before the locks were acquired";
-            return Err(Failure::new(Exit(args.wanted.conflict_exit_code), error)
+            return Err(Failure::new(Exit(request.args.conflict_exit_code), error)
                 .hint("keep standard input open for as long as you need the locks"));
         }
     };
@@ -136,7 +135,7 @@ async fn hold(
     if !client.return_idle_credit(RELEASE_TIMEOUT).await {
         let text = "the server has not confirmed the release, so the locks may stay blocked until \
                     the lease expires";
-        output.notice("rmctl", text);
+        output.notice(text);
     }
 
     // Disconnect first, so that the locks are already free when the caller reads the event.
@@ -161,16 +160,10 @@ fn held(taken: &Taken) -> HoldEvent {
 fn print_event(event: &HoldEvent, output: Output) -> Result<(), Failure> {
     output.print(event, || match event {
         HoldEvent::Held { mode, locks } => {
-            let lines = locks.iter();
-            let lines = lines.map(|lock| {
-                format!(
-                    "held {} ({}), fence {}",
-                    lock.name,
-                    escape_text(mode),
-                    lock.fence
-                )
-            });
-            lines.collect::<Vec<_>>().join("\n")
+            let mode = escape_text(mode);
+            let line =
+                |lock: &HeldLock| format!("held {} ({mode}), fence {}", lock.name, lock.fence);
+            join(locks.iter().map(line), "\n")
         }
         HoldEvent::Lost { reason } => format!("lost: {reason}"),
         HoldEvent::Released => "released".into(),

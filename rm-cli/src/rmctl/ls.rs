@@ -81,7 +81,7 @@ async fn list(servers: &mut Servers, prefix: &[u8], output: Output) -> Result<Ex
     // A lock that moved between two pages may be on neither server's list.
     if servers.is_stale().await? {
         let error = "the list may be incomplete, because a server joined, left or restarted";
-        return Err(Failure::new(Exit::UNAVAILABLE, error).hint("run the command again"));
+        return Err(Failure::unavailable(error).hint("run the command again"));
     }
     Ok(Exit::OK)
 }
@@ -100,7 +100,7 @@ pub(super) async fn conclude(
                 true => "no matching lock is held, cached or waited for",
                 false => "no matching lock is known",
             };
-            output.notice("rmctl", text);
+            output.notice(text);
         }
     }
     output.notice_doubts(&doubts);

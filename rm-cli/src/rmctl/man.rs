@@ -9,21 +9,23 @@ use clap_mangen::Man;
 
 use crate::args::{CompletionsArgs, ManArgs, Rmctl, Rmd};
 use crate::io::exit::{Exit, Failure};
+use crate::io::output::check_written;
 
 /// Prints the completion script for one shell.
 pub(crate) fn completions(args: &CompletionsArgs) -> Result<Exit, Failure> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut visible(), "rmctl", &mut script);
-    print(&script)
+    check_written(io::stdout().write_all(&script))?;
+    Ok(Exit::OK)
 }
 
 /// Prints the man page of `rmctl`, or writes all man pages to a directory.
 pub(crate) fn pages(args: &ManArgs) -> Result<Exit, Failure> {
     let Some(dir) = &args.dir else {
         let page = page(visible());
-        return print(
-            &page.map_err(|error| Failure::system("cannot generate the man page", &error))?,
-        );
+        let page = page.map_err(|error| Failure::system("cannot generate the man page", &error))?;
+        check_written(io::stdout().write_all(&page))?;
+        return Ok(Exit::OK);
     };
     let written = write_all(dir);
     written.map_err(|error| {
@@ -63,14 +65,4 @@ fn page(command: Command) -> io::Result<Vec<u8>> {
     let mut page = Vec::new();
     Man::new(command).render(&mut page)?;
     Ok(page)
-}
-
-fn print(bytes: &[u8]) -> Result<Exit, Failure> {
-    match io::stdout().write_all(bytes) {
-        // A broken pipe only means that the reader stopped early.
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(Failure::system("cannot write to standard output", &error))
-        }
-        _ => Ok(Exit::OK),
-    }
 }

@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::txn::object_admin;
 use crate::args::{ObjectsArgs, ObjectsCommand, ServerCommandArgs};
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, escape_text, hex, table};
+use crate::io::output::{Listing, Output, escape_text, hex};
 use crate::remote::contact::not_understood;
 
 /// The object database of one server.
@@ -46,7 +46,7 @@ pub(crate) async fn run(
                 "the objects {from}:KEY are now {to}:KEY: start the server with --name {to}, and \
                  update --object-servers and the access rules at the other servers"
             );
-            output.notice("rmctl", &text);
+            output.notice(&text);
             Ok(Exit::OK)
         }
     }
@@ -58,10 +58,8 @@ pub(crate) fn offline_failure(dir: &std::path::Path, error: OfflineError) -> Fai
     if let OfflineError::Directory(error) = error {
         return error.into();
     }
-    let text = format!(
-        "cannot change the data directory {}: {error}",
-        dir.display()
-    );
+    let dir = dir.display();
+    let text = format!("cannot change the data directory {dir}: {error}");
     Failure::new(Exit::DATA_DIR, escape_text(&text))
 }
 
@@ -106,17 +104,13 @@ async fn status(admin: &ObjectAdmin, output: Output) -> Result<Exit, Failure> {
         })
     });
     let replies = ask_each(requests).await;
-    let mut rows = vec![
-        ["SERVER", "OBJECTS", "DATABASE", "STATE"]
-            .map(String::from)
-            .to_vec(),
-    ];
+    let mut listing = Listing::new(output, &["SERVER", "OBJECTS", "DATABASE", "STATE"]);
     let mut exit = Exit::OK;
     for (node, reply) in replies {
         let status = match reply {
             Ok(status) => status,
             Err(failure) => {
-                output.fail("rmctl", &failure);
+                output.fail(&failure);
                 exit = failure.exit;
                 continue;
             }
@@ -128,23 +122,15 @@ async fn status(admin: &ObjectAdmin, output: Output) -> Result<Exit, Failure> {
             suspended: status.suspended,
         };
         if let Some(reason) = &line.suspended {
-            output.notice("rmctl", &escape_text(reason));
+            output.notice(&escape_text(reason));
         }
-        if output.is_json() {
-            output::line(&output::json(&line))?;
-        }
-        let state = line.suspended.map_or("active", |_| "suspended");
-        let objects = line.objects.to_string();
-        rows.push(vec![
-            escape_text(&line.node),
-            objects,
-            line.database,
-            state.into(),
-        ]);
+        listing.add(line, |line| {
+            let state = line.suspended.map_or("active", |_| "suspended");
+            let (node, objects) = (escape_text(&line.node), line.objects.to_string());
+            vec![node, objects, line.database, state.into()]
+        })?;
     }
-    if !output.is_json() && rows.len() > 1 {
-        output::line(&table(&rows))?;
-    }
+    listing.finish(None)?;
     Ok(exit)
 }
 
@@ -161,7 +147,7 @@ async fn accept(
     };
     let name = escape_text(&args.name);
     let text = format!("{name} {effect}; its database is accepted, and its versions skip ahead");
-    output.notice("rmctl", &text);
+    output.notice(&text);
     Ok(Exit::OK)
 }
 
@@ -188,13 +174,10 @@ async fn forget(
     for (node, reply) in ask_each(requests).await {
         let node = escape_text(&node);
         match reply {
-            Ok(true) => output.notice(
-                "rmctl",
-                &format!("{node} removed {name} from its known servers"),
-            ),
-            Ok(false) => output.notice("rmctl", &format!("{node} had no record of {name}")),
+            Ok(true) => output.notice(&format!("{node} removed {name} from its known servers")),
+            Ok(false) => output.notice(&format!("{node} had no record of {name}")),
             Err(failure) => {
-                output.fail("rmctl", &failure);
+                output.fail(&failure);
                 exit = failure.exit;
             }
         }

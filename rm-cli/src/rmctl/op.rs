@@ -12,7 +12,7 @@ use super::lock::supervision;
 use super::txn::{InheritedFences, locks_of_environment, object_admin};
 use crate::args::{OpArgs, OpCommand};
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, duration, escape_text, plural, table};
+use crate::io::output::{self, Listing, Output, duration, escape_text, plural};
 use crate::io::runtime::block_on;
 
 mod run;
@@ -88,55 +88,40 @@ async fn list(
         let error = format!("no journal lists operation {id}: it has finished or has no journal");
         return Err(Failure::new(Exit::NOT_DONE, error));
     }
-    let mut rows = vec![
-        ["ENTITY", "OPERATION", "PHASE", "CLIENT", "AGE", "ID"]
-            .map(String::from)
-            .to_vec(),
-    ];
+    let header = &["ENTITY", "OPERATION", "PHASE", "CLIENT", "AGE", "ID"];
+    let mut listing = Listing::new(output, header);
     for line in lines {
-        if output.is_json() {
-            output::line(&output::json(&line))?;
-            continue;
-        }
-        let age = duration(Duration::from_millis(line.age_ms));
-        rows.push(vec![
-            line.entity,
-            escape_text(&line.name),
-            escape_text(&line.phase),
-            escape_text(&line.node),
-            age,
-            line.id,
-        ]);
+        listing.add(line, |line| {
+            vec![
+                line.entity,
+                escape_text(&line.name),
+                escape_text(&line.phase),
+                escape_text(&line.node),
+                duration(Duration::from_millis(line.age_ms)),
+                line.id,
+            ]
+        })?;
     }
+
     for text in &errors {
-        output.notice("rmctl", text);
+        output.notice(text);
     }
-    if !output.is_json() && rows.len() > 1 {
-        output::line(&table(&rows))?;
-    } else if !output.is_json() && errors.is_empty() {
-        output.notice("rmctl", "no operation has a journal entry");
-    }
-    Ok(if errors.is_empty() {
-        Exit::OK
-    } else {
-        Exit::UNAVAILABLE
-    })
+    let is_complete = errors.is_empty();
+    listing.finish(is_complete.then_some("no operation has a journal entry"))?;
+    Ok(Exit::UNAVAILABLE.unless(is_complete))
 }
 
 /// Records the current phase of the enclosing `rmctl op run` operation.
 async fn phase(endpoints: &[String], name: &str) -> Result<Exit, Failure> {
     let missing = || {
-        Failure::new(
-            Exit::USAGE,
-            "there is no operation with a journal: RM_OP and RM_JOURNAL are not set",
-        )
-        .hint("run this from a command started by 'rmctl op run --journal NODE'")
+        Failure::usage("there is no operation with a journal: RM_OP and RM_JOURNAL are not set")
+            .hint("run this from a command started by 'rmctl op run --journal NODE'")
     };
     let variable = |name| std::env::var(name).map_err(|_| missing());
     let id = variable("RM_OP")?.parse().map_err(|_| missing())?;
     let node = variable("RM_JOURNAL")?;
     let entries = OperationEntries::new(&node, id, locks_of_environment()?);
-    let entries = entries.map_err(|error| Failure::new(Exit::USAGE, error))?;
+    let entries = entries.map_err(Failure::usage)?;
     InheritedFences::refuse_if_lost(endpoints).await?;
     let admin = object_admin(endpoints).await?;
     admin.set_phase(&entries, name).await?;
@@ -163,21 +148,14 @@ async fn end(
     if !is_complete {
         let causes = error_messages(&listing).join(", ");
         let error = format!("a journal may still list operation {id}: {causes}");
-        return Err(
-            Failure::new(Exit::UNAVAILABLE, error).hint("try again when all servers answer")
-        );
+        return Err(Failure::unavailable(error).hint("try again when all servers answer"));
     }
     if removed == 0 {
         let error = format!("no journal lists operation {id}");
         return Err(Failure::new(Exit::NOT_DONE, error).hint("'rmctl op ls' lists all entries"));
     }
 
-    output.notice(
-        "rmctl",
-        &format!(
-            "removed the operation from {}",
-            plural(removed, "entity", "entities")
-        ),
-    );
+    let entities = plural(removed, "entity", "entities");
+    output.notice(&format!("removed the operation from {entities}"));
     Ok(Exit::OK)
 }

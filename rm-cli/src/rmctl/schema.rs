@@ -100,12 +100,8 @@ pub(crate) fn run(args: &SchemaArgs) -> Result<Exit, Failure> {
         let known: Vec<_> = shapes.iter().map(|shape| shape.command).collect();
         if of.is_empty() || !known.contains(&of.as_str()) {
             let error = format!("'{of}' has no JSON output");
-            let known: Vec<_> = known
-                .into_iter()
-                .filter(|known| !known.is_empty())
-                .collect();
-            return Err(Failure::new(Exit::USAGE, error)
-                .hint(format!("commands with JSON output: {}", known.join(", "))));
+            let known = output::join(known.iter().filter(|known| !known.is_empty()), ", ");
+            return Err(Failure::usage(error).hint(format!("commands with JSON output: {known}")));
         }
         shapes.retain(|shape| shape.command == of);
     }
@@ -211,14 +207,10 @@ impl SchemaPage {
             let kind = self.kind(property);
             let about = text_of(property);
             let _ = writeln!(rows, "| `{prefix}{name}` | {kind} | {about} |");
-            let items = property.get("items").unwrap_or(property);
-            let inside = self.resolved(items);
+            let items = property.get("items");
+            let inside = self.resolved(items.unwrap_or(property));
             if inside.get("properties").is_some() {
-                let list = if property.get("items").is_some() {
-                    "[]"
-                } else {
-                    ""
-                };
+                let list = if items.is_some() { "[]" } else { "" };
                 self.rows(&format!("{prefix}{name}{list}."), inside, rows);
             }
         }
@@ -232,16 +224,13 @@ impl SchemaPage {
         let values = resolved.get("oneOf").and_then(Value::as_array);
         if let Some(values) = values {
             let values = values.iter().filter_map(|value| value.get("const"));
-            let values: Vec<_> = values
-                .map(|value| format!("`{}`", value.as_str().unwrap_or_default()))
-                .collect();
-            return values.join(", ");
+            let values = values.map(|value| format!("`{}`", value.as_str().unwrap_or_default()));
+            return output::join(values, ", ");
         }
         match resolved.get("type") {
             Some(Value::String(kind)) => kind.clone(),
             Some(Value::Array(kinds)) => {
-                let kinds: Vec<_> = kinds.iter().filter_map(Value::as_str).collect();
-                kinds.join(" or ")
+                output::join(kinds.iter().filter_map(Value::as_str), " or ")
             }
             _ => "any".into(),
         }

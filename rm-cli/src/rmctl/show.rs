@@ -8,7 +8,8 @@ use crate::io::output::{Output, readable};
 use crate::remote::servers::Servers;
 use crate::remote::similar_names::notice_similar;
 use crate::remote::types;
-use crate::report::resource::{ShowLine, describe, unknown};
+use crate::report::resource::{ShowLine, describe};
+use crate::report::why::graph::empty_view;
 use crate::report::why::notice_other_types;
 use crate::report::why::subject::Subject;
 use crate::report::why::survey::{Survey, Surveyed, Verdict};
@@ -45,7 +46,7 @@ async fn observe(
         && ((servers.is_partial() && !survey.is_reported()) || servers.is_stale().await?)
     {
         let error = format!("the holders are unknown: {}", doubts.join("; "));
-        return Err(Failure::new(Exit::UNAVAILABLE, error).hint("try again in a few seconds"));
+        return Err(Failure::unavailable(error).hint("try again in a few seconds"));
     }
 
     // The name or the type may be misspelled. The result stands even if these queries fail.
@@ -62,7 +63,7 @@ async fn observe(
 }
 
 fn print(resource: Surveyed, output: Output) -> Result<(), Failure> {
-    let mut view = (resource.view).unwrap_or_else(|| unknown(&resource.graph.key));
+    let mut view = (resource.view).unwrap_or_else(|| empty_view(&resource.graph.key));
     let name = readable(view.key.as_bytes());
     let text = match &resource.verdict {
         _ if !view.entries.is_empty() => describe(&view),

@@ -13,24 +13,20 @@ use crate::report::status::{StatusLine, describe};
 pub(crate) async fn run(endpoints: &[String], output: Output) -> Result<Exit, Failure> {
     let addresses = addresses(endpoints)?;
     let mut failed = None;
-    let mut is_first = true;
+    let mut gap = "";
     for address in &addresses {
         match ask(address).await {
             Ok((status, awaited)) => {
-                let gap = if std::mem::take(&mut is_first) {
-                    ""
-                } else {
-                    "\n"
-                };
                 let line = StatusLine::new(address, &status);
                 output.print(&line, || format!("{gap}{}", describe(&status)))?;
+                gap = "\n";
                 if let Some(awaited) = awaited {
-                    output.notice("rmctl", &awaited);
+                    output.notice(&awaited);
                 }
             }
             Err(failure) if addresses.len() == 1 => return Err(failure),
             Err(failure) => {
-                output.fail("rmctl", &failure);
+                output.fail(&failure);
                 failed = Some(failure.exit);
             }
         }

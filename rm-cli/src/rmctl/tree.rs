@@ -100,7 +100,7 @@ pub(crate) async fn run(
             "only the first {} locks were included; raise --limit, or select others with PREFIX",
             args.limit
         );
-        output.notice("rmctl", &text);
+        output.notice(&text);
     }
     print(&identify(branches), &doubts, output)?;
     Ok(Exit::OK)
@@ -116,10 +116,7 @@ async fn find(
     for server in servers.each() {
         let mut pages = Pages::new(prefix.to_vec());
         while let Some(page) = pages.next(&mut server.asked).await? {
-            found.extend(
-                page.into_iter()
-                    .map(|summary| (server.name.clone(), summary)),
-            );
+            found.extend(std::iter::repeat(server.name.clone()).zip(page));
             if found.len() > limit {
                 found.truncate(limit);
                 return Ok((found, true));
@@ -156,12 +153,8 @@ fn way(server: &str, entry: &Entry, view: &ResourceView) -> Vec<TreeNode> {
                 && other.node == name
                 && above.eq(relays(&entry.via).take(depth))
         };
-        let own = || {
-            view.entries
-                .iter()
-                .find(is_relay)
-                .filter(|_| entry.kind != EntryKind::Waits)
-        };
+        let has_loan = entry.kind != EntryKind::Waits;
+        let own = || view.entries.iter().find(is_relay).filter(|_| has_loan);
         way.push((name.to_owned(), boot.or_else(|| own()?.boot())));
     }
     if entry.node != server || way.len() > 1 {
@@ -212,16 +205,13 @@ fn print(branches: &Branches, doubts: &[String], output: Output) -> Result<(), F
                 doubts,
             }))?;
         }
-        return Ok(());
+    } else if !branches.is_empty() {
+        output::line(&describe(branches))?;
     }
-    if branches.is_empty() {
-        return Ok(());
-    }
-    output::line(&describe(branches))
+    Ok(())
 }
 
 fn describe(branches: &Branches) -> String {
-    let header = ["NODE", "LENT", "HELD", "WAITING", ""].map(String::from);
     let ways: Vec<&Vec<TreeNode>> = branches.keys().collect();
     let rows = branches.iter().enumerate().map(|(index, (way, sums))| {
         let remark = match (sums.silent, sums.omitted_caches) {
@@ -237,13 +227,8 @@ fn describe(branches: &Branches) -> String {
             remark,
         ]
     });
-    let table = output::table(
-        &std::iter::once(header.to_vec())
-            .chain(rows)
-            .collect::<Vec<_>>(),
-    );
-    let lines: Vec<&str> = table.lines().map(str::trim_end).collect();
-    lines.join("\n")
+    let table = output::table_with_header(&["NODE", "LENT", "HELD", "WAITING", ""], rows);
+    output::join(table.lines().map(str::trim_end), "\n")
 }
 
 /// Returns the tree-drawing prefix that connects a node to its ancestors.

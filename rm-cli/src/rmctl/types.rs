@@ -75,9 +75,8 @@ pub(crate) async fn run(
         };
         vec![escape_text(&it.name), it.id.0.to_string(), modes]
     };
-    let header = ["TYPE", "ID", "TABLE"].map(String::from).to_vec();
-    let rows: Vec<_> = once(header).chain(types.iter().map(row)).collect();
-    output::line(&output::table(&rows))?;
+    let table = output::table_with_header(&["TYPE", "ID", "TABLE"], types.iter().map(row));
+    output::line(&table)?;
     Ok(Exit::OK)
 }
 

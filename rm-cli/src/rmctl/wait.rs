@@ -91,7 +91,7 @@ async fn until_free(
             Ok(Err(failure)) if limit.should_retry(&failure).await => continue,
             Ok(polled) => polled?,
             Err(_) => {
-                let failure = Failure::new(Exit::UNAVAILABLE, "a server did not answer in time");
+                let failure = Failure::unavailable("a server did not answer in time");
                 Survey::failed(&args.name, failure)
             }
         };
@@ -171,8 +171,7 @@ fn not_free_error(resource: &Surveyed, args: &WaitArgs) -> Failure {
     let by = render::describe_contention(resource);
     let error = format!("'{name}' was not free within {}: {by}", duration(most));
     if let Verdict::Unknown(_) = resource.verdict {
-        return Failure::new(Exit::UNAVAILABLE, error)
-            .hint("no conflicting holder is known; try again later");
+        return Failure::unavailable(error).hint("no conflicting holder is known; try again later");
     }
     Failure::new(Exit(args.conflict_exit_code), error).hint(format!(
         "run 'rmctl why {}' to see what blocks it",

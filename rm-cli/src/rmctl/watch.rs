@@ -43,7 +43,7 @@ pub(crate) struct WatchLine<'a> {
 
 /// A holder or a waiter. Values that change continuously, such as durations, are omitted so that
 /// they do not count as changes.
-#[derive(Clone, Debug, PartialEq, Eq, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, JsonSchema, Serialize)]
 #[schemars(rename = "Party")]
 struct WatchedNode {
     /// The node name.
@@ -142,9 +142,7 @@ impl WatchedResource {
             mode: wait.mode.clone(),
             amount: wait.amount.clone(),
             label: wait.label.clone(),
-            fence: None,
-            fence_text: None,
-            silent: false,
+            ..WatchedNode::default()
         });
         let mut holders: Vec<_> = holders.collect();
         // Sort, because servers report holders in no stable order.

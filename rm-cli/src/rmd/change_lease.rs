@@ -11,7 +11,7 @@ pub(super) async fn run(settings: &DaemonSettings, output: Output) -> Result<Exi
     let config = cluster_of(settings, "--change-lease")?;
     let mut told = settings.told().iter();
     if told.any(|it| it.key == "lease" && it.source == SettingSource::Default) {
-        let failure = Failure::new(Exit::USAGE, "--change-lease needs the new lease");
+        let failure = Failure::usage("--change-lease needs the new lease");
         return Err(failure.hint("add it, as in --lease 30s"));
     }
     let (lease, prefix) = (settings.args.lease, config.prefix());
@@ -21,7 +21,7 @@ pub(super) async fn run(settings: &DaemonSettings, output: Output) -> Result<Exi
     {
         let wait = view.lease().length() - lease;
         let text = format!("waiting {wait:?}, because clients may hold locks under the old lease");
-        output.notice("rmd", &text);
+        output.notice(&text);
     }
     let former = config.change_lease(lease).await.map_err(failure)?;
     let text = match former == lease {
@@ -31,7 +31,7 @@ pub(super) async fn run(settings: &DaemonSettings, output: Output) -> Result<Exi
              --lease {lease:?}, beginning with the one that stopped last"
         ),
     };
-    output.notice("rmd", &text);
+    output.notice(&text);
     Ok(Exit::OK)
 }
 

@@ -22,31 +22,33 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(settings: &DaemonSettings, output: Output) -> Result<Exit, Failure> {
     let config = cluster_of(settings, "--confirm-stopped")?;
-    let unavailable = |error| Failure::new(Exit::UNAVAILABLE, error);
     // Only the etcd settings are required, so the server's TLS files may be unreadable.
     let transport = transport(settings).unwrap_or_default();
     let running = running_without_etcd(&config, &transport).await;
-    if let Some(name) = running.map_err(unavailable)? {
+    if let Some(name) = running.map_err(Failure::unavailable)? {
         let name = escape_text(&name);
         let text =
             format!("cannot confirm: the member '{name}' is granting locks without this etcd");
         let failure = Failure::new(Exit::NOT_DONE, text);
         return Err(failure.hint("restore the members' connection to etcd, or stop them"));
     }
-    config.confirm_stopped().await.map_err(unavailable)?;
+    config
+        .confirm_stopped()
+        .await
+        .map_err(Failure::unavailable)?;
     let text = format!(
         "confirmed for {}: servers that are waiting, or that start within ten minutes, now form \
          the cluster",
         config.prefix()
     );
-    output.notice("rmd", &text);
+    output.notice(&text);
     Ok(Exit::OK)
 }
 
 /// Returns the etcd settings for the command `flag`, which applies only to a cluster.
 pub(super) fn cluster_of(settings: &DaemonSettings, flag: &str) -> Result<EtcdConfig, Failure> {
     let Coordinator::Etcd(config) = Coordinator::of(settings)? else {
-        let failure = Failure::new(Exit::CONFIG, format!("{flag} applies only to a cluster"));
+        let failure = Failure::config(format!("{flag} applies only to a cluster"));
         return Err(failure.hint("use a member's --config, or its --coordinator and --cluster"));
     };
     Ok(EtcdConfig::clone(&config))

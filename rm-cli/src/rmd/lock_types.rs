@@ -25,8 +25,8 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::settings::DaemonSettings;
-use crate::io::exit::{Exit, Failure};
-use crate::io::text_file::{self, line_of};
+use crate::io::exit::Failure;
+use crate::io::text_file;
 
 /// Maximum number of types in a file.
 const TYPES_MAX: usize = 128;
@@ -129,10 +129,7 @@ fn register(declared: &[FileType], mut built_in: TypeList) -> TypeList {
 }
 
 fn parse(path: &Path, text: &str, built_in: &TypeList) -> Result<Vec<FileType>, Failure> {
-    let failure = |Mistake(at, error)| {
-        let (path, line) = (path.display(), line_of(text, at));
-        Failure::new(Exit::CONFIG, format_args!("{path}:{line}: {error}"))
-    };
+    let failure = |Mistake(at, error)| text_file::mistake(path, text, at, &error);
     let file: TypesFile = toml::from_str(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
         failure(Mistake(at, error.message().into())).hint(SYNTAX)

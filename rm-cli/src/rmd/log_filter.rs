@@ -5,7 +5,7 @@
 
 use tracing_subscriber::EnvFilter;
 
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
 
 /// The directive that enables the audit log, regardless of the user's filter.
 const AUDIT: &str = "rm::audit=warn";
@@ -19,7 +19,7 @@ pub(super) fn parse(text: &str) -> Result<EnvFilter, Failure> {
             "the log filter is {} bytes long, but the limit is {FILTER_BYTES_MAX}",
             text.len()
         );
-        return Err(Failure::new(Exit::CONFIG, error).hint("name fewer targets"));
+        return Err(Failure::config(error).hint("name fewer targets"));
     }
     let directives = Vec::from_iter(text.split(',').map(str::trim)).join(",");
     let default = if directives.is_empty() {
@@ -35,7 +35,7 @@ pub(super) fn parse(text: &str) -> Result<EnvFilter, Failure> {
     filter.map_err(|why| {
         let text = text.escape_debug();
         let error = format!("the log filter '{text}' cannot be used: {why}");
-        Failure::new(Exit::CONFIG, error).hint(
+        Failure::config(error).hint(
             "use a level (off, error, warn, info, debug or trace), optionally followed by levels \
              for targets, as in info,rm_net=debug",
         )

@@ -6,10 +6,9 @@
 //!
 //! **Invariant.** Operator commands (target `rm::audit`) are logged regardless of the filter.
 
-use std::env;
-use std::fmt::{self, Formatter};
 use std::io::{IsTerminal as _, stderr};
 use std::sync::Mutex;
+use std::{env, fmt};
 
 use rm_node::internal::available;
 use rm_process::Unpoisoned as _;
@@ -31,6 +30,7 @@ use crate::io::output::escape_text;
 const LINES_MAX: usize = 16_384;
 
 /// A handle to this process's logger.
+#[derive(Debug)]
 pub(crate) struct Logs {
     /// The current filter, as the user wrote it. The mutex is held during a change, so that this
     /// text always matches the active filter.
@@ -119,11 +119,5 @@ impl Logs {
             .map_err(|error| Failure::new(Exit::SYSTEM, format_args!("cannot log: {error}")))?;
         *present = filter.into();
         Ok(())
-    }
-}
-
-impl fmt::Debug for Logs {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Logs").field(&self.filter()).finish()
     }
 }

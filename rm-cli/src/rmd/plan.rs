@@ -23,7 +23,7 @@ use rm_node::{TlsConfig, TlsFiles};
 use super::settings::DaemonSettings;
 use super::{values, warnings};
 use crate::args::{Rmd, agent};
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
 #[cfg(feature = "http")]
 use crate::rmd::http::Certificates;
 use crate::rmd::rules::{self, RuleContext};
@@ -72,10 +72,8 @@ impl ServePlan {
         }
         #[cfg(feature = "http")]
         check_http_addresses(settings)?;
-        settings.locate(
-            "creditor",
-            agent::reject_self_as_creditor(&args.listen, &args.creditor),
-        )?;
+        let checked = agent::reject_self_as_creditor(&args.listen, &args.creditor);
+        settings.locate("creditor", checked)?;
         let (rules, rule_warnings) = match &args.rules {
             Some(path) => {
                 let text = settings.locate("rules", rules::read(path))?;
@@ -96,10 +94,7 @@ impl ServePlan {
                 #[cfg(feature = "objects")]
                 let given = given || args.objects;
                 if args.cluster.member_promises && !given {
-                    return Err(Failure::new(
-                        Exit::CONFIG,
-                        CoordinatorError::PromisesNeedDataDir,
-                    ));
+                    return Err(Failure::config(CoordinatorError::PromisesNeedDataDir));
                 }
                 given
                     .then(|| data_dir(args.data_dir.clone(), variable))
@@ -178,18 +173,14 @@ fn rule_context(args: &Rmd, transport: &Transport) -> RuleContext {
 #[cfg(all(feature = "etcd", feature = "rustls"))]
 fn etcd_files(args: &Rmd) -> Result<Option<TlsConfig>, Failure> {
     let cluster = &args.cluster;
-    let Some(ca) = cluster
-        .etcd_ca
-        .as_ref()
-        .filter(|_| cluster.coordinator != "standalone")
-    else {
+    let Some(ca) = cluster.etcd_ca.as_ref().filter(|_| args.is_member()) else {
         return Ok(None);
     };
     let mut files = TlsFiles::default().ca(ca);
     if let (Some(cert), Some(key)) = (&cluster.etcd_cert, &cluster.etcd_key) {
         files = files.identity(cert, key);
     }
-    let files = TlsConfig::load(files).map_err(|error| Failure::new(Exit::CONFIG, error))?;
+    let files = TlsConfig::load(files).map_err(Failure::config)?;
     Ok(Some(files))
 }
 
@@ -214,24 +205,20 @@ impl Coordinator {
         }
         let Some(endpoints) = cluster.coordinator.strip_prefix("etcd=") else {
             let error = format!("'{}' is not a valid coordinator", cluster.coordinator);
-            let failure = Failure::new(Exit::CONFIG, error).hint(
+            let failure = Failure::config(error).hint(
                 "set --coordinator to standalone or to etcd=HOST:PORT, with commas between \
                  several endpoints",
             );
             return settings.locate("coordinator", Err(failure));
         };
         // Peers connect to the first TCP address, so skip addresses that are not `HOST:PORT`.
-        let listens = args
-            .listen
-            .iter()
-            .find_map(|one| one.to_socket_addrs().ok());
+        let mut addresses = args.listen.iter();
+        let listens = addresses.find_map(|one| one.to_socket_addrs().ok());
         let is_anywhere = listens.is_some_and(|mut all| all.any(|one| one.ip().is_unspecified()));
         if is_anywhere && cluster.advertise.is_none() {
-            let error = format!(
-                "other nodes cannot reach a member at {}",
-                args.listen.join(",")
-            );
-            let failure = Failure::new(Exit::CONFIG, error).hint(
+            let listen = args.listen.join(",");
+            let error = format!("other nodes cannot reach a member at {listen}");
+            let failure = Failure::config(error).hint(
                 "set a reachable address with --advertise or RM_ADVERTISE, such as 10.0.0.1:7600",
             );
             return settings.locate("listen", Err(failure));
@@ -243,7 +230,7 @@ impl Coordinator {
                 CoordinatorError::LeaseGrain(_) => "lease",
                 _ => "coordinator",
             };
-            settings.locate(key, Err(Failure::new(Exit::CONFIG, error)))
+            settings.locate(key, Err(Failure::config(error)))
         })?;
         if let (Some(user), Some(file)) = (&cluster.etcd_user, &cluster.etcd_password_file) {
             let password = settings.locate("etcd-password-file", read_password(file))?;
@@ -289,7 +276,7 @@ fn read_password(path: &std::path::Path) -> Result<String, Failure> {
         Some(password) if !password.is_empty() => Ok(password.into()),
         _ => {
             let error = format!("the first line of {} is empty", path.display());
-            Err(Failure::new(Exit::CONFIG, error).hint(hint))
+            Err(Failure::config(error).hint(hint))
         }
     }
 }
@@ -339,7 +326,7 @@ fn check_http_addresses(settings: &DaemonSettings) -> Result<(), Failure> {
     for (index, (key, address)) in all.iter().enumerate() {
         if !matches!(address.parse(), Ok(Address::Tcp(_))) {
             let error = format!("cannot serve HTTP at {address}, which is not a TCP address");
-            let failure = Failure::new(Exit::CONFIG, error).hint("specify HOST:PORT");
+            let failure = Failure::config(error).hint("specify HOST:PORT");
             return settings.locate(key, Err(failure));
         }
         settings.locate(key, reject_address_conflicts(&args.listen, &all[..=index]))?;
@@ -356,7 +343,7 @@ fn check_http_addresses(settings: &DaemonSettings) -> Result<(), Failure> {
 fn check_lock_api(args: &Rmd, address: &str) -> Result<(), Failure> {
     if args.creditor.is_empty() {
         let error = "only an agent can serve --lock-api, because a server's own locks end with it";
-        return Err(Failure::new(Exit::CONFIG, error).hint(
+        return Err(Failure::config(error).hint(
             "start 'rmd --agent --creditor SERVER --lock-api ADDR' on the application's host",
         ));
     }
@@ -365,8 +352,7 @@ fn check_lock_api(args: &Rmd, address: &str) -> Result<(), Failure> {
         parsed => matches!(parsed, Ok(Address::Unix(_))),
     };
     let error = format!("cannot serve the lock API at {address}, because it has no TLS");
-    let failure =
-        Failure::new(Exit::CONFIG, error).hint("use 127.0.0.1:PORT, [::1]:PORT or unix:PATH");
+    let failure = Failure::config(error).hint("use 127.0.0.1:PORT, [::1]:PORT or unix:PATH");
     is_local.then_some(()).ok_or(failure)
 }
 
@@ -381,7 +367,7 @@ fn reject_public_http(http: &str) -> Result<(), Failure> {
         "{http} is reachable from other machines, so anyone who can connect could read the \
          names and users of all locks"
     );
-    Err(Failure::new(Exit::CONFIG, error).hint(
+    Err(Failure::config(error).hint(
         "serve HTTP on 127.0.0.1 or [::1], use --http-monitoring for health checks and metrics, \
          or add --insecure if the network is trusted",
     ))
@@ -402,7 +388,7 @@ fn reject_address_conflicts(listen: &[String], http: &[(&str, &str)]) -> Result<
                 true => "use a different port for each, or only [::], which also covers IPv4",
                 false => "use a different port for each",
             };
-            return Err(Failure::new(Exit::CONFIG, error).hint(hint));
+            return Err(Failure::config(error).hint(hint));
         }
     }
     Ok(())
@@ -432,11 +418,8 @@ fn is_same(one: &str, other: &str) -> bool {
     };
     let clash =
         |one: &IpAddr, other: &IpAddr| one == other || covers(one, other) || covers(other, one);
-    !ones.is_empty()
-        && !others.is_empty()
-        && ones
-            .iter()
-            .all(|one| others.iter().all(|it| clash(one, it)))
+    let clashes_with_all = |one| others.iter().all(|other| clash(one, other));
+    !ones.is_empty() && !others.is_empty() && ones.iter().all(clashes_with_all)
 }
 
 /// Returns `true` if a listener on `[::]` also binds the IPv4 port, which is a system setting.
@@ -466,13 +449,9 @@ fn is_here(address: &str, key: &str) -> Result<bool, Failure> {
             return Failure::system(&what, &error)
                 .hint("fix the name, /etc/hosts or DNS, or use an IP address");
         }
-        Failure::new(
-            Exit::CONFIG,
-            format_args!("'{address}' is not a valid listen address: {error}"),
-        )
-        .hint(format!(
-            "set --{key} to an address and a port, such as 127.0.0.1:7600"
-        ))
+        let error = format!("'{address}' is not a valid listen address: {error}");
+        let hint = format!("set --{key} to an address and a port, such as 127.0.0.1:7600");
+        Failure::config(error).hint(hint)
     })?;
     let is_local = |ip: IpAddr| ip.to_canonical().is_loopback();
     Ok(resolved.into_iter().all(|address| is_local(address.ip())))
@@ -498,13 +477,14 @@ fn data_dir(
     state.map(|state| state.join("rmd")).ok_or_else(|| {
         let error = "no data directory: none of --data-dir, STATE_DIRECTORY, XDG_STATE_HOME and HOME is \
          set, and the server must store its epoch to restart safely";
-        Failure::new(Exit::CONFIG, error).hint("specify a directory with --data-dir or RM_DATA_DIR")
+        Failure::config(error).hint("specify a directory with --data-dir or RM_DATA_DIR")
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::io::exit::Exit;
 
     fn dir(variables: &[(&str, &str)]) -> Option<PathBuf> {
         let find = |name: &str| {

@@ -24,10 +24,7 @@ use crate::io::exit::Failure;
 /// Runs the checks and returns any warnings. Fails with the exit code that a real start would have.
 pub(super) fn check(settings: &DaemonSettings, plan: &ServePlan) -> Result<Vec<String>, Failure> {
     let args = &settings.args;
-    let addresses = args
-        .listen
-        .iter()
-        .map(|address| ("listen", address.clone()));
+    let addresses = std::iter::repeat("listen").zip(args.listen.clone());
     #[cfg(feature = "http")]
     let addresses = addresses.chain(args.http_addresses().map(|(key, it)| (key, it.into())));
     #[cfg(feature = "http")]

@@ -65,7 +65,7 @@ impl Reload {
     ) -> Result<DaemonSettings, Failure> {
         let newer = DaemonSettings::load(&self.argv).map_err(|refused| match refused {
             SettingsError::Config(failure) => failure,
-            SettingsError::Usage(error) => Failure::new(Exit::USAGE, in_one_line(&error)),
+            SettingsError::Usage(error) => Failure::usage(in_one_line(&error)),
         })?;
         // Also validate the settings that require a restart, or the next restart would fail.
         if lock_types::load(&newer, &self.types.built_in)? != self.types.declared {
@@ -75,8 +75,7 @@ impl Reload {
         // The TLS files may have changed even if their paths have not.
         #[cfg(feature = "rustls")]
         if let Some(tls) = self.transport.tls_config() {
-            tls.reload()
-                .map_err(|error| Failure::new(Exit::CONFIG, error))?;
+            tls.reload().map_err(Failure::config)?;
         }
         plan.remark();
         if plan.rules.is_open() && node.has_rules() {

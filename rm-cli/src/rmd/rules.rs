@@ -24,7 +24,8 @@ use toml::Spanned;
 
 pub(crate) use self::lint::RuleContext;
 use self::lint::{Extent, Problem};
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
+use crate::io::output::join;
 use crate::io::text_file::{self, line_of};
 use rm_node::internal::OBJECT_TYPE_NAME;
 use rm_node::internal::TypeList;
@@ -169,25 +170,10 @@ impl From<ActionName> for Action {
     }
 }
 
-/// The reason that a section is not a valid rule.
-enum BadSection {
-    Rule(BadRule),
-    Type { name: String },
-}
-
-impl From<BadRule> for BadSection {
-    fn from(bad: BadRule) -> Self {
-        Self::Rule(bad)
-    }
-}
-
 /// Reads the text of a rules file.
 pub(crate) fn read(path: &Path) -> Result<String, Failure> {
-    text_file::read(
-        path,
-        "rules",
-        "specify another file with --rules or RM_RULES",
-    )
+    let hint = "specify another file with --rules or RM_RULES";
+    text_file::read(path, "rules", hint)
 }
 
 /// Parses the text of a rules file. Returns the rules and any warnings, each with its file name and
@@ -203,11 +189,7 @@ pub(crate) fn parse(
     types: &TypeList,
     context: &RuleContext,
 ) -> Result<(Rules, Vec<String>), Failure> {
-    let print_error = |at: usize, error: &dyn Display| {
-        let line = line_of(text, at);
-        let error = format!("{}:{line}: {error}", path.display());
-        Failure::new(Exit::CONFIG, error)
-    };
+    let print_error = |at, error: &dyn Display| text_file::mistake(path, text, at, error);
     let document: Document = toml::from_str(text).map_err(|error| {
         let at = error.span().map_or(0, |duration| duration.start);
         print_error(at, &error.message()).hint(
@@ -219,40 +201,18 @@ pub(crate) fn parse(
         return Err(print_error(at, &why).hint("correct or remove the entry, which denies nothing"));
     }
     let warnings = document.warnings(path, text, context);
-    let allow_at: Vec<_> = document
-        .allow
-        .iter()
-        .map(|rule| rule.span().start)
-        .collect();
-    let rules_of = |sections: Vec<Spanned<Section>>| {
-        let rule = |section: Spanned<Section>| {
-            let at = section.span().start;
-            rule(section.into_inner(), types).map_err(|wrong| match wrong {
-                BadSection::Rule(bad) => {
-                    print_error(at, &bad).hint("see docs/operations/security.md")
-                }
-                BadSection::Type { name } => {
-                    let names = types.names().chain([OBJECT_TYPE_NAME]);
-                    let names = names.collect::<Vec<_>>().join(", ");
-                    print_error(
-                        at,
-                        &format_args!("there is no type '{}'", name.escape_debug()),
-                    )
-                    .hint(format!("the types are: {names}"))
-                }
-            })
-        };
-        sections
-            .into_iter()
-            .map(rule)
-            .collect::<Result<Vec<_>, _>>()
+    let allow_at = Vec::from_iter(document.allow.iter().map(|rule| rule.span().start));
+    let rule_of = |section: Spanned<Section>| {
+        let at = section.span().start;
+        rule(section.into_inner(), types, |error| print_error(at, error))
     };
+    let rules_of =
+        |sections: Vec<_>| -> Result<Vec<_>, _> { sections.into_iter().map(rule_of).collect() };
     let (allow, deny) = (rules_of(document.allow)?, rules_of(document.deny)?);
     if allow.is_empty() && deny.is_empty() {
-        return Err(
-            print_error(0, &"there are no rules, so this file would deny everything")
-                .hint("add an [[allow]] section, or omit --rules to allow everything"),
-        );
+        let error = "there are no rules, so this file would deny everything";
+        let hint = "add an [[allow]] section, or omit --rules to allow everything";
+        return Err(print_error(0, &error).hint(hint));
     }
     let rules = Rules::new(allow, deny).map_err(|bad| {
         let number = match bad {
@@ -265,19 +225,32 @@ pub(crate) fn parse(
     Ok((rules, warnings))
 }
 
-fn rule(section: Section, types: &TypeList) -> Result<Rule, BadSection> {
-    let what = section.what.iter().map(|it| Action::from(*it.get_ref()));
-    let mut rule = Rule::new(section.who.iter().map(Spanned::get_ref), what)?;
-    if let Some(names) = section.names {
-        rule = rule.names(names.iter().map(Spanned::get_ref))?;
+/// Converts a section to a rule. `located` creates a failure that names the section's line.
+fn rule(
+    section: Section,
+    types: &TypeList,
+    located: impl Fn(&dyn Display) -> Failure,
+) -> Result<Rule, Failure> {
+    let invalid = |bad: BadRule| located(&bad).hint("see docs/operations/security.md");
+    let what = section
+        .what
+        .iter()
+        .map(|action| Action::from(*action.get_ref()));
+    let mut rule = Rule::new(section.who.iter().map(Spanned::get_ref), what).map_err(invalid)?;
+    if let Some(names) = &section.names {
+        let names = names.iter().map(Spanned::get_ref);
+        rule = rule.names(names).map_err(invalid)?;
     }
+
     if let Some(names) = section.types {
-        let id = |name: String| types.id_of(&name).ok_or(BadSection::Type { name });
-        let ids = names
-            .into_iter()
-            .map(id)
-            .collect::<Result<Vec<TypeId>, _>>()?;
-        rule = rule.types(ids)?;
+        let unknown = |name: &str| {
+            let known = join(types.names().chain([OBJECT_TYPE_NAME]), ", ");
+            let error = format!("there is no type '{}'", name.escape_debug());
+            located(&error).hint(format!("the types are: {known}"))
+        };
+        let id = |name: String| types.id_of(&name).ok_or_else(|| unknown(&name));
+        let ids: Result<Vec<TypeId>, _> = names.into_iter().map(id).collect();
+        rule = rule.types(ids?).map_err(invalid)?;
     }
     Ok(rule)
 }
@@ -288,6 +261,7 @@ mod tests {
     use rm_core::id::ResourceKey;
 
     use super::*;
+    use crate::io::exit::Exit;
 
     fn rules(text: &str) -> Result<Rules, String> {
         let context = RuleContext {

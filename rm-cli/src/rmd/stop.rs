@@ -160,15 +160,9 @@ async fn wait_for_holders(node: &Node, within: Duration) -> Vec<ServeEvent> {
     }
     node.leave_clients_waiting();
     let report = node.shut_down_gracefully(within).await;
-    let mut events: Vec<_> = report
-        .in_the_way
-        .into_iter()
-        .map(ServeEvent::from)
-        .collect();
-    if report.omitted > 0 {
-        events.push(ServeEvent::MoreInTheWay {
-            count: report.omitted,
-        });
+    let mut events = Vec::from_iter(report.in_the_way.into_iter().map(ServeEvent::from));
+    if let count @ 1.. = report.omitted {
+        events.push(ServeEvent::MoreInTheWay { count });
     }
     events
 }

@@ -15,7 +15,7 @@ use super::log_filter;
 use super::settings::DaemonSettings;
 #[cfg(target_os = "linux")]
 use crate::args::LossPolicy;
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
 
 /// Checks every setting that is in effect.
 pub(super) fn check(settings: &DaemonSettings) -> Result<(), Failure> {
@@ -58,13 +58,12 @@ pub(super) fn check(settings: &DaemonSettings) -> Result<(), Failure> {
 }
 
 fn invalid(error: impl Display, hint: &str) -> Result<(), Failure> {
-    Err(Failure::new(Exit::CONFIG, error).hint(hint))
+    Err(Failure::config(error).hint(hint))
 }
 
 fn parse_address(text: &str) -> Result<Address, Failure> {
-    text.parse().map_err(|error| {
-        Failure::new(Exit::CONFIG, error).hint("separate several addresses with commas")
-    })
+    text.parse()
+        .map_err(|error| Failure::config(error).hint("separate several addresses with commas"))
 }
 
 /// Checks an address that the server will connect to.

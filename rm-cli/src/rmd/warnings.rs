@@ -128,15 +128,14 @@ impl SettingWarnings<'_> {
 
     /// Reports variables such as `RM_LOG` that are named like a setting, but are not read.
     fn unused_variables(&mut self) {
-        for (name, key) in DaemonSettings::unread_variables() {
-            if env::var_os(&name).is_some_and(|value| !value.is_empty()) {
-                self.texts.push(format!(
-                    "{name} has no effect: use --{key}, or the key {key} in the settings file"
-                ));
-            }
-        }
-        for (key, remedy) in super::settings::features::missing_settings() {
-            let name = crate::args::variable_name(key);
+        let unread = DaemonSettings::unread_variables().into_iter();
+        let unread = unread.map(|(name, key)| {
+            let remedy = format!("use --{key}, or the key {key} in the settings file");
+            (name, remedy)
+        });
+        let missing = super::settings::features::missing_settings();
+        let missing = missing.map(|(key, remedy)| (crate::args::variable_name(key), remedy));
+        for (name, remedy) in unread.chain(missing) {
             if env::var_os(&name).is_some_and(|value| !value.is_empty()) {
                 self.texts.push(format!("{name} has no effect: {remedy}"));
             }
@@ -203,10 +202,8 @@ impl SettingWarnings<'_> {
 
     /// Reports a limit on lock values that is too small for the widest counter.
     fn value_limit(&mut self) {
-        let (bits, limit) = (
-            Width::Bits128.bits(),
-            self.settings.args.capacity.value_bytes_max,
-        );
+        let bits = Width::Bits128.bits();
+        let limit = self.settings.args.capacity.value_bytes_max;
         let needed = bits as usize / 8;
         if limit < needed {
             let text = format!(

@@ -2,6 +2,8 @@
 //!
 //! An answer is complete only if there is no doubt both before and after the query.
 
+use std::collections::BTreeSet;
+
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{MembersView, NodeRole, NodeState};
 use rm_core::view::{Member, View};
@@ -165,19 +167,15 @@ fn missing_reports(members: &MembersView) -> Option<String> {
 
 /// Returns a message with the reason if the server is suspended.
 fn suspension(members: &MembersView) -> Option<String> {
-    let coordinator = &members.coordinator;
-    let why = match (members.standing, members.role) {
-        (NodeState::Suspended, NodeRole::Relay) if coordinator.last_error.is_empty() => {
-            "it has no session with the server that it borrows from".into()
-        }
-        (NodeState::Suspended, _) if coordinator.last_error.is_empty() => {
-            format!(
-                "{} has not confirmed its membership",
-                escape_text(&coordinator.kind)
-            )
-        }
-        (NodeState::Suspended, _) => escape_text(&coordinator.last_error),
-        _ => return None,
+    if members.standing != NodeState::Suspended {
+        return None;
+    }
+
+    let kind = escape_text(&members.coordinator.kind);
+    let why = match (members.coordinator.last_error.as_str(), members.role) {
+        ("", NodeRole::Relay) => "it has no session with the server that it borrows from".into(),
+        ("", _) => format!("{kind} has not confirmed its membership"),
+        (error, _) => escape_text(error),
     };
     let name = escape_text(&members.node);
     Some(format!(
@@ -188,9 +186,8 @@ fn suspension(members: &MembersView) -> Option<String> {
 /// Queries the first server that responds, and returns a message with the reason if it is
 /// suspended. Fails if no server responds.
 pub(crate) async fn find_suspension(addresses: &[String]) -> Result<Option<String>, Failure> {
-    let (_, mut operator) = contact::open_first(addresses).await?;
-    let members = contact::members(&mut operator).await;
-    operator.close().await;
+    let (_, operator) = contact::open_first(addresses).await?;
+    let members = contact::members_once(operator).await;
     Ok(members.ok().as_ref().and_then(suspension))
 }
 
@@ -207,26 +204,21 @@ fn roots(view: Option<&View>, regs: &[u64], scope: Scope<'_>) -> (Vec<usize>, Ve
         Scope::Only(resources) => resources.iter().map(root_of).collect(),
     };
 
-    let (mut places, mut silent) = (Vec::new(), Vec::new());
+    let (mut places, mut silent) = (BTreeSet::new(), BTreeSet::new());
     for root in roots {
         let Some(root) = root else {
-            silent.push("no member currently serves this lock".into());
+            silent.insert("no member currently serves this lock".into());
             continue;
         };
         match regs.iter().position(|reg| *reg == root.reg) {
-            Some(place) => places.push(place),
-            None => silent.push(format!(
+            Some(place) => places.insert(place),
+            None => silent.insert(format!(
                 "server {} is not responding, so its locks may still be held",
                 escape_text(&String::from_utf8_lossy(&root.name))
             )),
-        }
+        };
     }
-
-    places.sort_unstable();
-    places.dedup();
-    silent.sort_unstable();
-    silent.dedup();
-    (places, silent)
+    (Vec::from_iter(places), Vec::from_iter(silent))
 }
 
 #[cfg(test)]

@@ -63,20 +63,13 @@ impl Reconnecting {
             output: self.output,
         };
         let is_direct = servers.relays.is_empty();
-        self.cluster = if is_direct {
-            servers.view.clone()
-        } else {
-            None
-        };
+        self.cluster = (servers.view.clone()).filter(|view| is_direct && view.members().len() > 1);
         Ok(self.servers.insert(servers))
     }
 
     /// Discovers the servers through the members of the last view, if it had several.
     async fn ask_former_members(&self) -> Option<Servers> {
-        let known = self
-            .cluster
-            .as_ref()
-            .filter(|view| view.members().len() > 1)?;
+        let known = self.cluster.as_ref()?;
         let members = known.members().iter();
         let addresses = Vec::from_iter(members.map(|member| member.address.to_string()));
         let servers = Servers::open(&addresses, self.output.quiet()).await.ok()?;

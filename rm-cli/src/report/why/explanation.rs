@@ -70,10 +70,8 @@ async fn find_other_limit(servers: &mut Servers, graph: &Graph) -> Option<Resour
     let is_sibling = |key: &ResourceKey| {
         *key != graph.key && SemaphoreType::split(key).is_some_and(|(other, _)| other == name)
     };
-    let held = survey
-        .resources
-        .into_iter()
-        .filter(|resource| resource.is_held);
+    let resources = survey.resources.into_iter();
+    let held = resources.filter(|resource| resource.is_held);
     held.map(|resource| resource.graph.key).find(is_sibling)
 }
 

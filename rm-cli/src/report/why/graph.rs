@@ -150,13 +150,7 @@ impl GraphHolder {
         }
     }
 
-    fn of(
-        position: usize,
-        entry: &Entry,
-        has: Possession,
-        wanted_by: Vec<usize>,
-        asked: Option<Duration>,
-    ) -> Self {
+    fn of(position: usize, entry: &Entry, has: Possession, wanted_by: Vec<usize>) -> Self {
         Self {
             entry: position,
             has,
@@ -172,7 +166,7 @@ impl GraphHolder {
             guards: entry.guards,
             lease_left: entry.lease_left,
             wanted_by,
-            asked,
+            asked: None,
         }
     }
 }
@@ -229,7 +223,8 @@ impl Graph {
                 Possession::Held => asked.min(entry.age),
                 Possession::Cached | Possession::Unknown => asked,
             });
-            holders.push(GraphHolder::of(position, entry, has, wanted_by, asked));
+            let holder = GraphHolder::of(position, entry, has, wanted_by);
+            holders.push(GraphHolder { asked, ..holder });
         }
         let queue = queue_length(&view, waits.len());
         inherit_recalls(&view, &mut holders, &waits);
@@ -274,15 +269,7 @@ impl Graph {
 
     /// Returns an empty graph for a name that no server reported.
     pub(crate) fn unreported(key: &ResourceKey, doubts: Vec<String>) -> Self {
-        let nothing = Self::new(ResourceView {
-            type_id: TypeId(0),
-            type_name: String::new(),
-            key: key.clone(),
-            entries: Vec::new(),
-            omitted: 0,
-            omitted_caches: 0,
-            fence: 0,
-        });
+        let nothing = Self::new(empty_view(key));
         Self { doubts, ..nothing }
     }
 
@@ -297,11 +284,8 @@ impl Graph {
         let mut holders = Vec::from_iter(&self.holders);
         holders.sort_by_key(|holder| {
             let is_intention = INTENTIONS.contains(&holder.mode.as_str());
-            (
-                holder.wanted_by.is_empty(),
-                is_intention,
-                std::cmp::Reverse(holder.age),
-            )
+            let is_unwanted = holder.wanted_by.is_empty();
+            (is_unwanted, is_intention, std::cmp::Reverse(holder.age))
         });
         holders
     }
@@ -331,14 +315,9 @@ impl Graph {
     /// Returns the chain of requests that starts at `from`, follows the nearest older request at
     /// each step, and ends at a request that is not queued behind another.
     pub(crate) fn chain(&self, from: usize) -> Vec<usize> {
-        let mut chain = vec![from];
-        let mut last = from;
         // The loop terminates because each request is older than the previous one.
-        while let Some(&next) = self.waits[last].behind.first() {
-            chain.push(next);
-            last = next;
-        }
-        chain
+        let older = |&wait: &usize| self.waits[wait].behind.first().copied();
+        std::iter::successors(Some(from), older).collect()
     }
 
     /// Returns all holders that a request waits for, directly or through older requests.
@@ -381,12 +360,10 @@ fn inherit_recalls(view: &ResourceView, holders: &mut [GraphHolder], waits: &[(u
         if !wait.behind.is_empty() || holders.iter().any(is_listed) {
             continue;
         }
-        for holder in holders
-            .iter_mut()
-            .filter(|holder| !holder.wanted_by.is_empty())
-        {
+        for holder in &mut *holders {
             let recalls = recalled_through(view, &view.entries[holder.entry]);
-            if wait.order.is_some_and(|order| recalls.contains(&order)) {
+            let is_recalled = wait.order.is_some_and(|order| recalls.contains(&order));
+            if is_recalled && !holder.wanted_by.is_empty() {
                 holder.wanted_by.push(index);
             }
         }
@@ -430,6 +407,19 @@ fn recalled_through<'a>(view: &'a ResourceView, holder: &Entry) -> &'a [Order] {
     let mut debtors = of_kind(view, EntryKind::Caches);
     let debtor = debtors.find(|cache| is_below(holder, cache));
     debtor.map_or(&[], |cache| &cache.wanted_by)
+}
+
+/// Returns an empty view for a name that matches no resource of any type.
+pub(crate) fn empty_view(name: &ResourceKey) -> ResourceView {
+    ResourceView {
+        type_id: TypeId(0),
+        type_name: String::new(),
+        key: name.clone(),
+        entries: Vec::new(),
+        omitted: 0,
+        omitted_caches: 0,
+        fence: 0,
+    }
 }
 
 #[cfg(test)]

@@ -114,10 +114,8 @@ fn lay_out(explanation: &Explanation, traced: Option<usize>, lengths: Lengths) -
 
     // The length of a long queue includes the omitted entries.
     if graph.omitted > 0 && graph.queue.precision != Precision::About {
-        lines.push(format!(
-            "and {} more that the server omitted",
-            graph.omitted
-        ));
+        let omitted = graph.omitted;
+        lines.push(format!("and {omitted} more that the server omitted"));
     }
     let doubts = graph.doubts.iter().take(lengths.holders);
     lines.extend(doubts.map(|doubt| describe_doubt(doubt)));
@@ -170,10 +168,8 @@ fn headline(explanation: &Explanation) -> String {
 
 /// Describes a holder in one line, or in two if that line would wrap.
 fn holder_lines(graph: &Graph, holder: &GraphHolder) -> Vec<String> {
-    let (whole, details) = (
-        render::describe_holder(graph.type_id, holder),
-        render::holder_details(holder),
-    );
+    let whole = render::describe_holder(graph.type_id, holder);
+    let details = render::holder_details(holder);
     match whole.width() <= COLUMNS || details.is_empty() {
         true => vec![whole],
         false => vec![
@@ -205,10 +201,8 @@ fn queue_lines(graph: &Graph, shown: usize) -> Vec<String> {
 
     let mut lines = vec![String::new(), "queue, oldest first:".into()];
     for (place, wait) in (1..).zip(graph.waits.iter().take(shown)) {
-        lines.push(format!(
-            "{place}. {}",
-            render::describe_wait(graph.type_id, wait)
-        ));
+        let wait = render::describe_wait(graph.type_id, wait);
+        lines.push(format!("{place}. {wait}"));
     }
 
     if let count @ 1.. = graph.queue.count.saturating_sub(shown as u64) {

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::incarnation;
-use crate::io::output::{Output, escape_text, hex, millis, readable};
+use crate::io::output::{Output, escape_text, hex, join, millis, readable};
 
 pub(crate) mod explanation;
 pub(crate) mod graph;
@@ -176,19 +176,14 @@ pub(crate) fn notice_other_types(
     let graphs = survey.resources.iter().map(|resource| &resource.graph);
     let is_held = |graph: &&Graph| graph.key == *name && graph.is_held();
     let held: Vec<_> = graphs.filter(is_held).collect();
-    let is_other = |it: &Graph| asked.is_some_and(|asked| asked != it.type_id);
     let Some(first) = held.first() else { return };
-    if held
-        .iter()
-        .any(|it| it.type_id != first.type_id || is_other(it))
-    {
-        let types: Vec<_> = held.iter().map(|it| escape_text(&it.type_name)).collect();
-        let text = format!(
-            "'{}' is held as {}; locks of different types do not exclude each other",
-            readable(name.as_bytes()),
-            types.join(" and as ")
-        );
-        output.notice("rmctl", &text);
+    let expected = asked.unwrap_or(first.type_id);
+    if held.iter().any(|graph| graph.type_id != expected) {
+        let types = held.iter().map(|graph| escape_text(&graph.type_name));
+        let (name, types) = (readable(name.as_bytes()), join(types, " and as "));
+        output.notice(&format!(
+            "'{name}' is held as {types}; locks of different types do not exclude each other"
+        ));
     }
 }
 

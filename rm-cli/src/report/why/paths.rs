@@ -195,11 +195,8 @@ struct PathSearch<'a> {
 
 /// Returns the wait-for paths that start at the blocking holders of `start`.
 pub(crate) async fn follow(servers: &mut Servers, start: &Graph) -> Result<Vec<Path>, Failure> {
-    let blocking = start
-        .holders
-        .iter()
-        .filter(|holder| !holder.wanted_by.is_empty() && may_wait(holder));
-    let blocking: Vec<GraphHolder> = blocking.cloned().collect();
+    let is_blocking = |holder: &&GraphHolder| !holder.wanted_by.is_empty() && may_wait(holder);
+    let blocking = Vec::from_iter(start.holders.iter().filter(is_blocking));
     if blocking.is_empty() {
         return Ok(Vec::new());
     }
@@ -221,20 +218,15 @@ pub(crate) async fn follow(servers: &mut Servers, start: &Graph) -> Result<Vec<P
     };
     let mut way = Vec::new();
     for holder in blocking {
-        search.go_on(&name, &holder, &mut way).await?;
+        search.go_on(&name, holder, &mut way).await?;
     }
     let mut paths = search.paths;
     // List facts before hints, and cycles before the paths that lead into them. A cycle through
     // the queried resource precedes other cycles.
     paths.sort_by_key(|path| {
         let is_elsewhere = path.links.iter().all(|link| link.held != start.key);
-        let is_deadlock = path.is_deadlock();
-        (
-            !is_deadlock,
-            !path.is_confirmed(),
-            !path.is_cycle,
-            is_elsewhere,
-        )
+        let (is_deadlock, is_confirmed) = (path.is_deadlock(), path.is_confirmed());
+        (!is_deadlock, !is_confirmed, !path.is_cycle, is_elsewhere)
     });
     paths.truncate(PATHS_MAX);
     Ok(paths)
@@ -408,7 +400,7 @@ mod tests {
     #[tokio::test]
     async fn search_of_a_dense_graph_terminates_and_reports_paths() {
         // Each holder may be waiting for every other resource.
-        let mut servers = Servers::none();
+        let mut servers = Servers::default();
         let name = |number: u64| {
             let key = ResourceKey::new(&number.to_le_bytes()).expect("valid name");
             (TypeId(1), key)

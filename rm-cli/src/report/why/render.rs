@@ -1,7 +1,5 @@
 //! The sentences about holders, waiters and wait-for paths, and the suggested remedies.
 
-use std::fmt::Write as _;
-
 use rm_core::id::TypeId;
 use rm_core::inspect::NodeRef;
 use rm_core::resource::ResourceType as _;
@@ -27,7 +25,7 @@ fn who(node: &str, via: &str, label: &str) -> String {
         (label, node) => format!("{label} on {node}"),
     };
     if !via.is_empty() {
-        let _ = write!(text, " (via {})", escape_text(via));
+        text += &format!(" (via {})", escape_text(via));
     }
     text
 }
@@ -86,7 +84,7 @@ pub(crate) fn holder_state(type_id: TypeId, holder: &GraphHolder) -> String {
         Possession::Unknown => format!("may hold it but {}", silence_of(holder)),
     };
     if holder.guards > 1 {
-        let _ = write!(text, ", {} times", holder.guards);
+        text += &format!(", {} times", holder.guards);
     }
     text
 }
@@ -121,62 +119,45 @@ const fn silence_of(holder: &GraphHolder) -> &'static str {
 pub(crate) fn describe_chain(graph: &Graph, from: usize) -> String {
     let chain = graph.chain(from);
     let first = &graph.waits[chain[0]];
-    let mut text = format!(
-        "{} ({}, for {})",
-        of_wait(first),
-        first.usage(graph.type_id).brief(),
-        duration(first.age)
-    );
+    let mode = first.usage(graph.type_id).brief();
+    let mut text = format!("{} ({mode}, for {})", of_wait(first), duration(first.age));
     let verb = match chain[1..] {
         [] => " waits",
         [older] => {
             let wait = &graph.waits[older];
             let (name, age) = (of_wait(wait), duration(wait.age));
             let mode = wait.usage(graph.type_id).brief();
-            let _ = write!(
-                text,
-                " waits behind {name} ({mode}, for {age}, asked first)"
-            );
+            text += &format!(" waits behind {name} ({mode}, for {age}, asked first)");
             ", which waits"
         }
         _ => {
-            let _ = write!(text, " waits behind {from} requests");
+            text += &format!(" waits behind {from} requests");
             ", the first of which waits"
         }
     };
 
     let last = &graph.waits[chain[chain.len() - 1]];
-    let mut holders: Vec<String> = last
-        .holders
-        .iter()
-        .take(NAMED_MAX)
-        .map(|&index| {
-            let holder = &graph.holders[index];
-            let name = of_holder(holder);
-            match holder.has {
-                Possession::Held => format!(
-                    "{name} ({}, held for {})",
-                    holder.usage(graph.type_id).brief(),
-                    duration(holder.age)
-                ),
-                Possession::Cached => format!("{name}, which has it cached"),
-                Possession::Unknown => format!("{name}, which {}", silence_of(holder)),
-            }
-        })
-        .collect();
+    let named = last.holders.iter().take(NAMED_MAX);
+    let named = named.map(|&index| describe_blocker(graph.type_id, &graph.holders[index]));
+    let mut holders = Vec::from_iter(named);
     if let others @ 1.. = last.holders.len() - holders.len() {
         holders.push(plural(others, "other holder", "other holders"));
     }
 
     if holders.is_empty() {
-        let _ = write!(
-            text,
-            "{verb} for credit that is in transit or not yet reported to the server"
-        );
-    } else {
-        let _ = write!(text, "{verb} for {}", holders.join(", and "));
+        holders.push("credit that is in transit or not yet reported to the server".into());
     }
-    text
+    format!("{text}{verb} for {}", holders.join(", and "))
+}
+
+/// Describes a holder at the end of a chain of waiting requests.
+fn describe_blocker(type_id: TypeId, holder: &GraphHolder) -> String {
+    let (name, mode) = (of_holder(holder), holder.usage(type_id).brief());
+    match holder.has {
+        Possession::Held => format!("{name} ({mode}, held for {})", duration(holder.age)),
+        Possession::Cached => format!("{name}, which has it cached"),
+        Possession::Unknown => format!("{name}, which {}", silence_of(holder)),
+    }
 }
 
 /// Returns the name of a cycle, or `None` if the path is not a cycle.
@@ -201,10 +182,8 @@ pub(super) fn describe_link(link: &WaitingHolder) -> String {
         amount: &link.amount,
     };
 
-    let (held, wanted) = (
-        readable(link.held.as_bytes()),
-        readable(wait.key.as_bytes()),
-    );
+    let held = readable(link.held.as_bytes());
+    let wanted = readable(wait.key.as_bytes());
     let request = format!("{wanted} ({}, for {})", usage.brief(), duration(wait.age));
     let waiter = who(&wait.node, "", &wait.label);
     match link.evidence {
@@ -229,26 +208,19 @@ pub(crate) fn describe_path(path: &Path) -> String {
     let mut text = format!("{cycle}: {links}");
     if let Some(youngest) = path.youngest() {
         let wait = &path.links[youngest].wait;
-        let _ = write!(
-            text,
-            ". The youngest is {}",
-            who(&wait.node, "", &wait.label)
-        );
+        text += &format!(". The youngest is {}", who(&wait.node, "", &wait.label));
     }
     text
 }
 
 /// Briefly describes the holders. Returns `None` if there are none.
 pub(crate) fn held_by(graph: &Graph) -> Option<String> {
-    match graph.holders_by_relevance()[..] {
-        [] => None,
-        [one] => Some(describe_holder(graph.type_id, one)),
-        [one, ref others @ ..] => Some(format!(
-            "{}, and {}",
-            describe_holder(graph.type_id, one),
-            plural(others.len(), "other", "others")
-        )),
-    }
+    let holders = graph.holders_by_relevance();
+    let first = describe_holder(graph.type_id, holders.first()?);
+    Some(match holders.len() - 1 {
+        0 => first,
+        others => format!("{first}, and {}", plural(others, "other", "others")),
+    })
 }
 
 /// Describes what blocks a request that can share the lock with the `compatible` modes.
@@ -257,15 +229,9 @@ pub(crate) fn conflict(mut graph: Graph, compatible: &[String]) -> Option<String
         graph.holders.retain(|it| !it.holds_one_of(compatible));
         return held_by(&graph);
     }
-    let rival = graph
-        .waits
-        .iter()
-        .find(|it| !compatible.contains(&it.mode))?;
-    Some(format!(
-        "{}; {}",
-        held_by(&graph)?,
-        describe_wait(graph.type_id, rival)
-    ))
+    let is_rival = |wait: &&GraphWait| !compatible.contains(&wait.mode);
+    let rival = describe_wait(graph.type_id, graph.waits.iter().find(is_rival)?);
+    Some(format!("{}; {rival}", held_by(&graph)?))
 }
 
 /// Describes the holders and the waiters in one line.
@@ -277,16 +243,16 @@ pub(crate) fn describe_contention(resource: &Surveyed) -> String {
         ..graph.queue
     };
     let oldest = graph.waits.first();
-    let _ = match oldest.map(|wait| describe_wait(graph.type_id, wait)) {
-        None => write!(text, "; no waiters"),
-        Some(only) if others.count == 0 => write!(text, "; {only}"),
-        Some(first) => write!(text, "; {first}, with {others} more queued behind it"),
+    text += &match oldest.map(|wait| describe_wait(graph.type_id, wait)) {
+        None => "; no waiters".into(),
+        Some(only) if others.count == 0 => format!("; {only}"),
+        Some(first) => format!("; {first}, with {others} more queued behind it"),
     };
 
     if let Some(doubt) = graph.doubts.first() {
-        let _ = write!(text, "; {}", describe_doubt(doubt));
+        text += &format!("; {}", describe_doubt(doubt));
     } else if graph.omitted > 0 {
-        let _ = write!(text, "; {} more omitted", graph.omitted);
+        text += &format!("; {} more omitted", graph.omitted);
     }
     text
 }

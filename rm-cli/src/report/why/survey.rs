@@ -161,10 +161,10 @@ impl Survey {
     /// Prints the ancestors that cover the lock, and what the verdict leaves out.
     pub(crate) fn notice(&self, output: Output) {
         for note in &self.notes {
-            output.notice("rmctl", note);
+            output.notice(note);
         }
         if let (Verdict::Free(_), Reach::Restricted) = (self.verdict(), self.reach) {
-            output.notice("rmctl", "the lock is free, as far as you may inspect");
+            output.notice("the lock is free, as far as you may inspect");
         }
     }
 

@@ -6,6 +6,7 @@
 //! not overlap, the backup starts over. The data is written to a temporary file, which is renamed
 //! once it is complete and synced.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -51,7 +52,7 @@ pub(crate) async fn run(
     let unwritable = |error: io::Error| Failure::system(&format!("cannot write {name}"), &error);
     // Even with `--force`, do not replace a device or a symbolic link.
     if (args.file.symlink_metadata()).is_ok_and(|file| !args.force || !file.is_file()) {
-        let failure = Failure::new(Exit::USAGE, format_args!("{name} already exists"));
+        let failure = Failure::usage(format_args!("{name} already exists"));
         return Err(failure.hint("choose another name, or add --force to replace a regular file"));
     }
     let mut signals = Signals::listen(&ENDING)?;
@@ -86,14 +87,9 @@ pub(crate) async fn run(
     persisted.map_err(|error| unwritable(error.error))?;
     sync_dir(dir).map_err(unwritable)?;
     for line in lines {
-        let text = || {
-            format!(
-                "{}: {} in {name}",
-                escape_text(&line.node),
-                plural(line.objects, "object", "objects")
-            )
-        };
-        output.print(&line, text)?;
+        let node = escape_text(&line.node);
+        let objects = plural(line.objects, "object", "objects");
+        output.print(&line, || format!("{node}: {objects} in {name}"))?;
     }
     Ok(Exit::OK)
 }
@@ -111,12 +107,9 @@ async fn select_servers(
     known.retain(|node| !chosen.contains(node));
     if !known.is_empty() {
         let text = format!("the backup leaves out {}", escape_text(&known.join(", ")));
-        output.notice("rmctl", &text);
+        output.notice(&text);
     }
-    let mut chosen = chosen.to_vec();
-    chosen.sort();
-    chosen.dedup();
-    Ok(chosen)
+    Ok(BTreeSet::from_iter(chosen).into_iter().cloned().collect())
 }
 
 /// Resumes commits on all servers. Returns the first failure, if any.

@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::file::{BackupManifest, BackupReader, BackupRecord, MAGIC, damaged};
 use crate::args::RestoreArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, duration, escape_text, plural, readable};
+use crate::io::output::{Output, duration, escape_text, join, plural, readable};
 use crate::rmctl::objects::offline_failure;
 
 /// The first bytes of an SQLite database.
@@ -53,7 +53,7 @@ pub(crate) struct RestoreLine {
 pub(crate) fn run(args: &RestoreArgs, output: Output) -> Result<Exit, Failure> {
     let unreadable = |error: io::Error| {
         let text = format!("cannot restore from {}: {error}", args.file.display());
-        Failure::new(Exit::USAGE, escape_text(&text))
+        Failure::usage(escape_text(&text))
     };
     let failed = |error| offline_failure(&args.data_dir, error);
     let begin = || Restore::begin(&args.data_dir, &args.name, args.force).map_err(failed);
@@ -71,10 +71,8 @@ pub(crate) fn run(args: &RestoreArgs, output: Output) -> Result<Exit, Failure> {
         return Err(unreadable(io::Error::other(text)));
     }
     let mut reader = BackupReader::new(file);
-    let manifest = reader
-        .next::<BackupManifest>()
-        .and_then(|it| it.ok_or_else(damaged));
-    let manifest = manifest.map_err(unreadable)?;
+    let manifest: Option<BackupManifest> = reader.next().map_err(unreadable)?;
+    let manifest = manifest.ok_or_else(damaged).map_err(unreadable)?;
     let mut servers = Vec::new();
     for server in &manifest.servers {
         let object_server = parse_database_id(&server.home).ok_or_else(|| unreadable(damaged()))?;
@@ -82,11 +80,8 @@ pub(crate) fn run(args: &RestoreArgs, output: Output) -> Result<Exit, Failure> {
     }
     let names: Vec<_> = servers.iter().map(|(name, _)| *name).collect();
     if !names.contains(&&*args.name) {
-        let text = format!(
-            "it has no server '{}', only {}",
-            args.name,
-            names.join(", ")
-        );
+        let names = names.join(", ");
+        let text = format!("it has no server '{}', only {names}", args.name);
         return Err(unreadable(io::Error::other(text)));
     }
     let mut restore = begin()?;
@@ -114,6 +109,7 @@ fn report(
 ) -> Result<Exit, Failure> {
     let (lost_changes, keys) = report.lost.unzip();
     let keys = keys.into_iter().flatten();
+    let lost_objects = keys.map(|key| format!("{}:{}", args.name, readable(&key)));
     let line = RestoreLine {
         node: args.name.clone(),
         objects: report.objects,
@@ -124,9 +120,7 @@ fn report(
         other_servers: report.peers,
         replaced: report.replaced.map(|dir| dir.display().to_string()),
         lost_changes,
-        lost_objects: keys
-            .map(|it| format!("{}:{}", args.name, readable(&it)))
-            .collect(),
+        lost_objects: lost_objects.collect(),
     };
     output.print(&line, || line.describe())?;
     if !line.other_servers.is_empty() {
@@ -136,7 +130,7 @@ fn report(
             line.other_servers.join(", "),
             line.node
         );
-        output.notice("rmctl", &escape_text(&text));
+        output.notice(&escape_text(&text));
     }
     Ok(Exit::OK)
 }
@@ -175,12 +169,9 @@ impl RestoreLine {
                 plural(self.undecided, "transaction is", "transactions are")
             ));
         }
-        lines.extend(
-            self.replaced
-                .iter()
-                .map(|it| format!("the previous database is in {it}")),
-        );
-        let lines: Vec<_> = lines.iter().map(|line| escape_text(line)).collect();
-        lines.join("\n")
+        if let Some(dir) = &self.replaced {
+            lines.push(format!("the previous database is in {dir}"));
+        }
+        join(lines.iter().map(|line| escape_text(line)), "\n")
     }
 }

@@ -111,11 +111,9 @@ impl Worker {
         let lock = self.client.rw_lock(ledger::LOCK);
         let mut random = self.random(100);
         while self.is_time_left() {
-            let done = async {
-                let work = async |fence| ledger::transfer(&self.dir, fence, &mut random).await;
-                self.write(&lock, "move money", work).await
-            };
-            self.tally.count(done.await, |counts| {
+            let work = async |fence| ledger::transfer(&self.dir, fence, &mut random).await;
+            let done = self.write(&lock, "move money", work).await;
+            self.tally.count(done, |counts| {
                 counts.writes += 1;
                 counts.transfers += 1;
             });
@@ -165,7 +163,7 @@ impl Worker {
         while self.is_time_left() {
             for _ in 0..PRIVATE_BURST {
                 if let Err(error) = lock.write().await {
-                    self.tally.count(Err(not_had(&error)), |_| {});
+                    self.tally.count(Err(error.into()), |_| {});
                 }
             }
             rest(1).await;
@@ -182,11 +180,7 @@ impl Worker {
         if !self.with_locks {
             return work(None).await;
         }
-        let guard = lock
-            .read()
-            .label(label)
-            .await
-            .map_err(|error| not_had(&error))?;
+        let guard = lock.read().label(label).await?;
         work(Some(guard.fence())).await?;
         still_valid(guard.is_valid(), label)
     }
@@ -203,11 +197,7 @@ impl Worker {
             return work(None).await;
         }
         let asked = Instant::now();
-        let guard = lock
-            .write()
-            .label(label)
-            .await
-            .map_err(|error| not_had(&error))?;
+        let guard = lock.write().label(label).await?;
         self.tally.on_writer_wait(asked.elapsed());
         work(Some(guard.fence())).await?;
         still_valid(guard.is_valid(), label)
@@ -220,16 +210,13 @@ async fn rest(pauses: u32) {
     }
 }
 
-fn not_had(error: &AcquireError) -> DemoFault {
-    DemoFault::Failure(format!("cannot acquire a lock: {error}"))
+impl From<AcquireError> for DemoFault {
+    fn from(error: AcquireError) -> Self {
+        Self::Failure(format!("cannot acquire a lock: {error}"))
+    }
 }
 
 fn still_valid(is_valid: bool, label: &str) -> Result<(), DemoFault> {
-    if is_valid {
-        Ok(())
-    } else {
-        Err(DemoFault::Failure(format!(
-            "the lock was lost during '{label}'"
-        )))
-    }
+    let lost = || DemoFault::Failure(format!("the lock was lost during '{label}'"));
+    is_valid.then_some(()).ok_or_else(lost)
 }

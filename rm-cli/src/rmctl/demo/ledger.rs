@@ -7,12 +7,11 @@
 //! count. Readers and writers validate the contents.
 
 use std::fmt::Write as _;
-use std::fs;
-use std::io::{self, Write as _};
 use std::path::Path;
+use std::{fs, io};
 
-use super::pause;
 use super::tally::DemoFault;
+use super::{check_fence, pause, write_in_steps};
 
 /// Name of the lock that protects the file.
 pub(super) const LOCK: &str = "demo/ledger";
@@ -48,7 +47,7 @@ pub(super) fn read(dir: &Path) -> Result<DemoLedger, String> {
 /// `--sabotage`.
 pub(super) fn audit(dir: &Path, fence: Option<u64>) -> Result<(), DemoFault> {
     let ledger = read(dir).map_err(DemoFault::Violation)?;
-    ledger.check_fence(fence)
+    check_fence("the ledger", ledger.fence, fence)
 }
 
 /// Moves a random amount between two accounts, pausing between steps.
@@ -58,7 +57,7 @@ pub(super) async fn transfer(
     random: &mut fastrand::Rng,
 ) -> Result<(), DemoFault> {
     let mut ledger = read(dir).map_err(DemoFault::Violation)?;
-    ledger.check_fence(fence)?;
+    check_fence("the ledger", ledger.fence, fence)?;
     pause().await;
     let (from, to) = (random.usize(..ACCOUNTS), random.usize(..ACCOUNTS));
     let amount = random.i64(1..100);
@@ -66,16 +65,8 @@ pub(super) async fn transfer(
     ledger.balances[to] += amount;
     ledger.transfers += 1;
     ledger.fence = fence.unwrap_or(ledger.fence);
-    let stored = store(&dir.join(FILE), &ledger.to_text()).await;
+    let stored = write_in_steps(&dir.join(FILE), ledger.to_text().as_bytes()).await;
     stored.map_err(|error| DemoFault::Failure(format!("cannot write the ledger: {error}")))
-}
-
-async fn store(path: &Path, text: &str) -> io::Result<()> {
-    let (first, second) = text.as_bytes().split_at(text.len() / 2);
-    let mut file = fs::File::create(path)?;
-    file.write_all(first)?;
-    pause().await;
-    file.write_all(second)
 }
 
 impl DemoLedger {
@@ -84,16 +75,6 @@ impl DemoLedger {
             fence: 0,
             transfers: 0,
             balances: vec![INITIAL_BALANCE; ACCOUNTS],
-        }
-    }
-
-    fn check_fence(&self, fence: Option<u64>) -> Result<(), DemoFault> {
-        match fence {
-            Some(fence) if fence <= self.fence => Err(DemoFault::Violation(format!(
-                "the ledger was written with token {}, and a later lock has {fence}",
-                self.fence
-            ))),
-            _ => Ok(()),
         }
     }
 
@@ -170,9 +151,9 @@ mod tests {
         let mut ledger = DemoLedger::new();
         ledger.fence = 7;
         assert!(matches!(
-            ledger.check_fence(Some(7)),
+            check_fence("the ledger", ledger.fence, Some(7)),
             Err(DemoFault::Violation(_))
         ));
-        assert!(ledger.check_fence(Some(8)).is_ok());
+        assert!(check_fence("the ledger", ledger.fence, Some(8)).is_ok());
     }
 }

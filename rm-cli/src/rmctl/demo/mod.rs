@@ -21,6 +21,7 @@
 //! handled signal.
 
 use std::fs;
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
@@ -45,7 +46,7 @@ pub(crate) mod verdict;
 mod volumes;
 
 use self::process::{ClientProcesses, ServerProcess};
-use self::tally::DemoCounts;
+use self::tally::{DemoCounts, DemoFault};
 use self::verdict::Verdict;
 
 /// How long a phase of the demo may overrun before it is considered stuck.
@@ -60,6 +61,7 @@ struct ServerReady {
 }
 
 pub(crate) async fn run(args: &DemoArgs, output: Output) -> Result<Exit, Failure> {
+    let output = Output::new("demo", output.is_json());
     let mut signals = Signals::listen(&ENDING)?;
     let dir = tempfile::Builder::new().prefix("rmctl-demo-").tempdir();
     let dir = dir.map_err(|error| {
@@ -67,21 +69,17 @@ pub(crate) async fn run(args: &DemoArgs, output: Output) -> Result<Exit, Failure
             .hint("check that the directory named by TMPDIR is writable and has free space")
     })?;
     let verdict = tokio::select! {
-        verdict = perform(args, dir.path(), output) => verdict.map(Ok),
-        signal = signals.next() => Ok(Err(Exit::signaled(signal.as_raw()))),
+        verdict = perform(args, dir.path(), output) => Ok(verdict),
+        signal = signals.next() => Err(signal),
     };
     remove(dir).await;
-    match verdict? {
-        Ok(verdict) => {
-            output.print(&verdict, || verdict.describe())?;
-            Ok(if verdict.is_ok() {
-                Exit::OK
-            } else {
-                Exit::VIOLATED
-            })
-        }
-        Err(exit) => Ok(exit),
-    }
+
+    let verdict = match verdict {
+        Ok(verdict) => verdict?,
+        Err(signal) => return Ok(Exit::signaled(signal.as_raw())),
+    };
+    output.print(&verdict, || verdict.describe())?;
+    Ok(Exit::VIOLATED.unless(verdict.is_ok()))
 }
 
 /// Removes the directory, retrying because processes that were just killed may still write to it
@@ -130,7 +128,7 @@ fn explain(args: &DemoArgs, address: &str, output: Output) {
             ""
         },
     );
-    output.notice("demo", &text);
+    output.notice(&text);
 }
 
 /// Prints the counters once per second until every client has finished.
@@ -152,7 +150,7 @@ async fn follow(
                 },
                 _ = ticks.tick() => {
                     let now = clients.counts();
-                    output.notice("demo", &tally::live(start.elapsed(), &before, &now));
+                    output.notice(&tally::live(start.elapsed(), &before, &now));
                     before = now;
                 }
             }
@@ -205,4 +203,24 @@ async fn settle(judge: &Client) -> Result<Ledgers, Failure> {
 /// Sleeps briefly so that other tasks can run between and during operations.
 async fn pause() {
     tokio::time::sleep(Duration::from_millis(1)).await;
+}
+
+/// Writes a file in two halves with a pause between them, so that a concurrent reader would see a
+/// torn file.
+async fn write_in_steps(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let (first, second) = bytes.split_at(bytes.len() / 2);
+    let mut file = fs::File::create(path)?;
+    file.write_all(first)?;
+    pause().await;
+    file.write_all(second)
+}
+
+/// Checks that a holder's fencing token is higher than the token that `what` was `written` with.
+fn check_fence(what: &str, written: u64, fence: Option<u64>) -> Result<(), DemoFault> {
+    match fence {
+        Some(fence) if fence <= written => Err(DemoFault::Violation(format!(
+            "{what} was written with token {written}, and a later lock has {fence}"
+        ))),
+        _ => Ok(()),
+    }
 }

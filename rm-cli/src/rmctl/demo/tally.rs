@@ -100,7 +100,7 @@ impl Tally {
 
     /// Records how long a writer waited for a lock.
     pub(super) fn on_writer_wait(&self, waited: Duration) {
-        let waited = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
+        let waited = crate::io::output::millis(waited);
         self.with(|counts| counts.writer_wait_ms_max = counts.writer_wait_ms_max.max(waited));
     }
 

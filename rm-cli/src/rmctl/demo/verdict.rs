@@ -44,6 +44,11 @@ impl Verdict {
                 ledgers.loans, ledgers.holds, ledgers.waiting
             ));
         }
+        let is_idle = counts.reads == 0 || counts.writes == 0;
+        if is_idle {
+            described.push("no work was done; allow more time with --seconds".into());
+        }
+
         let mut verdict = Self {
             verdict: "ok",
             violations: counts.violations,
@@ -52,16 +57,10 @@ impl Verdict {
             remote_acquires: counts.remote_acquires,
             cached_acquires: counts.cached_acquires,
             writer_wait_ms_max: counts.writer_wait_ms_max,
-            failures: counts.failures,
+            failures: counts.failures + u64::from(is_idle),
             books: ledgers.loans + ledgers.holds + ledgers.waiting,
             described,
         };
-        if counts.reads == 0 || counts.writes == 0 {
-            verdict.failures += 1;
-            verdict
-                .described
-                .push("no work was done; allow more time with --seconds".into());
-        }
         verdict.decide();
         verdict
     }
@@ -97,20 +96,16 @@ impl Verdict {
             self.cached_acquires,
             self.writer_wait_ms_max
         );
-        let (style, judgment) = match self.verdict {
-            "ok" => (
-                GOOD,
-                "OK: nothing was violated, no update was lost, and all credit is back at the server."
-                    .into(),
-            ),
-            "violated" => (BAD, format!("VIOLATED: {} violations.", self.violations)),
-            _ => (
-                BAD,
-                format!(
-                    "FAILED: {} operations could not be completed, and {} entries remain in \
-                     the server's ledgers.",
-                    self.failures, self.books
-                ),
+        let style = if self.is_ok() { GOOD } else { BAD };
+        let judgment = match self.verdict {
+            "ok" => "OK: nothing was violated, no update was lost, and all credit is back at the \
+                     server."
+                .into(),
+            "violated" => format!("VIOLATED: {} violations.", self.violations),
+            _ => format!(
+                "FAILED: {} operations could not be completed, and {} entries remain in the \
+                 server's ledgers.",
+                self.failures, self.books
             ),
         };
         let mut lines = vec![work, format!("{style}{judgment}{PLAIN}")];

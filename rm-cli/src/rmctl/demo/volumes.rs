@@ -6,14 +6,13 @@
 //! Deletion truncates, removes and recreates the file, with pauses in between. A snapshot must see
 //! the same valid file before and after copying.
 
-use std::fs;
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::pause;
 use super::tally::DemoFault;
+use super::{check_fence, pause, write_in_steps};
 
 /// The number of volumes.
 pub(super) const VOLUMES: usize = 4;
@@ -53,14 +52,14 @@ pub(super) async fn create_snapshot(
         let what = format!("volume {volume} changed while it was copied");
         return Err(DemoFault::Violation(what));
     }
-    before.check_fence(volume, fence)
+    check_fence(&format!("volume {volume}"), before.fence, fence)
 }
 
 /// Deletes `volume` and recreates it with the next generation number.
 pub(super) async fn delete(dir: &Path, volume: usize, fence: Option<u64>) -> Result<(), DemoFault> {
     let path = path(dir, volume);
     let old = load(&path)?;
-    old.check_fence(volume, fence)?;
+    check_fence(&format!("volume {volume}"), old.fence, fence)?;
     let new = image(old.generation + 1, fence.unwrap_or(old.fence));
     let replaced = async {
         let file = fs::OpenOptions::new().write(true).open(&path)?;
@@ -79,18 +78,6 @@ struct Image {
     bytes: Vec<u8>,
     generation: u64,
     fence: u64,
-}
-
-impl Image {
-    fn check_fence(&self, volume: usize, fence: Option<u64>) -> Result<(), DemoFault> {
-        match fence {
-            Some(fence) if fence <= self.fence => Err(DemoFault::Violation(format!(
-                "volume {volume} was written with token {}, and a later lock has {fence}",
-                self.fence
-            ))),
-            _ => Ok(()),
-        }
-    }
 }
 
 fn load(path: &Path) -> Result<Image, DemoFault> {
@@ -129,14 +116,6 @@ fn checksum(bytes: &[u8]) -> u64 {
     xxh3_64(&bytes[..16]) ^ xxh3_64(&bytes[HEADER_BYTES..]).rotate_left(1)
 }
 
-async fn write_in_steps(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = fs::File::create(path)?;
-    let (first, second) = bytes.split_at(bytes.len() / 2);
-    file.write_all(first)?;
-    pause().await;
-    file.write_all(second)
-}
-
 /// Classifies an I/O error. A missing file was deleted concurrently, which is a violation. Any
 /// other error is a failure.
 fn unusable(path: &Path, error: &io::Error) -> DemoFault {
@@ -148,10 +127,7 @@ fn unusable(path: &Path, error: &io::Error) -> DemoFault {
 }
 
 fn name(path: &Path) -> String {
-    path.file_name()
-        .unwrap_or_default()
-        .to_string_lossy()
-        .into()
+    path.file_name().unwrap_or_default().display().to_string()
 }
 
 fn path(dir: &Path, volume: usize) -> PathBuf {

@@ -1,7 +1,5 @@
 //! The result of one `doctor` check.
 
-use std::fmt::Write as _;
-
 use schemars::JsonSchema;
 use serde::Serialize;
 

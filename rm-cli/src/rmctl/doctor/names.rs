@@ -12,9 +12,9 @@ use rm_dlm::DlmType;
 use rm_rwlock::RwLockType;
 use rm_types::{ByteRangeType, SemaphoreType};
 
-use super::finding::{Check, Finding, Severity};
+use super::finding::{Check, Finding};
 use crate::io::exit::Failure;
-use crate::io::output::{Output, readable};
+use crate::io::output::{Output, join, readable};
 use crate::remote::pages::Pages;
 use crate::remote::servers::Servers;
 
@@ -29,12 +29,8 @@ const QUERIES_MAX: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns a warning for each such name. Other checks report the servers that do not answer.
-pub(super) async fn check(
-    endpoints: &[String],
-    types: &[TypeDescription],
-    output: Output,
-) -> Vec<Finding> {
-    let Ok(servers) = Servers::open(endpoints, output.quiet()).await else {
+pub(super) async fn check(endpoints: &[String], types: &[TypeDescription]) -> Vec<Finding> {
+    let Ok(servers) = Servers::open(endpoints, Output::QUIET).await else {
         return Vec::new();
     };
     let mut search = NameSearch {
@@ -42,18 +38,13 @@ pub(super) async fn check(
         findings: Vec::new(),
         is_cut: false,
     };
-    let tables = types
-        .iter()
-        .filter(|it| it.id >= FIRST_CUSTOM_ID && !it.table.0.is_empty());
-    let locks: Vec<_> = LOCK_TYPES
-        .into_iter()
-        .chain(tables.map(|it| it.id))
-        .collect();
-    if tokio::time::timeout(TIMEOUT, search.run(&locks))
-        .await
-        .is_err()
-        || search.is_cut
-    {
+    let has_table =
+        |kind: &&TypeDescription| kind.id >= FIRST_CUSTOM_ID && !kind.table.0.is_empty();
+    let mut locks = LOCK_TYPES.to_vec();
+    locks.extend(types.iter().filter(has_table).map(|custom| custom.id));
+
+    let searched = tokio::time::timeout(TIMEOUT, search.run(&locks)).await;
+    if searched.is_err() || search.is_cut {
         let text = "only some of the names were checked for conflicting limits and types";
         search.findings.push(Check::new(CHECK, "all").ok(text));
     }
@@ -73,19 +64,17 @@ impl NameSearch {
         for (name, used) in self.used_twice(&[SemaphoreType::ID]).await? {
             let limits = used.iter().filter_map(|it| SemaphoreType::split(&it.key));
             let limits: BTreeSet<_> = limits.map(|(_, limit)| limit).collect();
-            let limits: Vec<_> = limits.iter().map(ToString::to_string).collect();
             let text = format!(
                 "clients use the semaphore '{name}' with the limits {}: one limit waits until the \
                  other is idle",
-                limits.join(" and ")
+                join(limits, " and ")
             );
             self.warn(text, "use one limit for each name");
         }
         for (name, held) in self.used_twice(lock_types).await? {
-            let types: Vec<_> = held.iter().map(|it| &*it.type_name).collect();
             let text = format!(
                 "'{name}' is held as locks of the types {}, which do not exclude each other",
-                types.join(" and ")
+                join(held.iter().map(|lock| &lock.type_name), " and ")
             );
             self.warn(text, "if the locks protect the same data, use one type");
         }

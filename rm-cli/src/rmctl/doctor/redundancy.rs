@@ -9,7 +9,7 @@ use rm_core::inspect::{MembersView, NodeRole, NodeState};
 use rm_node::internal::WarningKind;
 
 use super::checks::ALL;
-use super::finding::{Check, Finding, Severity};
+use super::finding::{Check, Finding};
 use super::probe::{DoctorProbe, ProbeError};
 
 const ADVICE: &str = "no further machine may stop until this server is back; if it is permanently \

@@ -32,8 +32,18 @@ use crate::remote::wait_limit::CommandWait;
 /// A try request that fails after this long without naming a blocker has received no answer.
 const UNANSWERED_AFTER: Duration = Duration::from_millis(900);
 
-/// The type and mode of the locks, and the other flags of the request.
-pub(crate) type Wanted<'a> = (Selection, &'a ModeArgs);
+/// A command's request for locks, apart from their names.
+#[derive(Clone, Copy)]
+pub(crate) struct LockRequest<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) endpoints: &'a [String],
+    /// The type and mode of the locks.
+    pub(crate) selection: Selection,
+    /// The other flags of the request.
+    pub(crate) args: &'a ModeArgs,
+    pub(crate) limit: CommandWait,
+    pub(crate) output: Output,
+}
 
 /// A set of held locks, sorted by name.
 #[derive(Debug)]
@@ -42,9 +52,9 @@ pub(crate) struct Taken {
     /// Used to look up why a lock was forcibly released. `None` for file locks and `rmctl op run`.
     domain: Option<Domain>,
     /// The addresses of the lock service.
-    issuer: Vec<String>,
+    pub(super) issuer: Vec<String>,
     /// The incarnation of the client. `None` for file locks.
-    boot: Option<Boot>,
+    pub(super) boot: Option<Boot>,
 }
 
 #[derive(Debug)]
@@ -93,150 +103,177 @@ pub(crate) fn in_order<N: Clone + Ord>(
     if names.len() > 1 && names.iter().any(has_newline) {
         let error = "a name that contains a line break must be locked on its own, because RM_LOCK has \
          one line per name";
-        return Err(Failure::new(Exit::USAGE, error));
+        return Err(Failure::usage(error));
     }
     if names.len() > LOCKS_MAX {
         let error = format!(
             "cannot acquire {} locks together: the limit is {LOCKS_MAX}",
             names.len()
         );
-        return Err(Failure::new(Exit::USAGE, error));
+        return Err(Failure::usage(error));
     }
     Ok(names)
 }
 
-/// Acquires all the locks. This function is cancel safe: dropping the future releases any locks
-/// acquired so far.
-pub(crate) async fn take(
-    client: &Client,
-    endpoints: &[String],
-    names: &[ResourceKey],
-    wanted: Wanted<'_>,
-    limit: CommandWait,
-    output: Output,
-) -> Result<Taken, Failure> {
-    let attempt = || take_once(client, endpoints, names, wanted, limit, output);
-    limit.retry(attempt).await
-}
-
-async fn take_once(
-    client: &Client,
-    endpoints: &[String],
-    names: &[ResourceKey],
-    wanted: Wanted<'_>,
-    limit: CommandWait,
-    output: Output,
-) -> Result<Taken, Failure> {
-    let conflict = Exit(wanted.1.conflict_exit_code);
-    let awaited = Awaited {
-        endpoints,
-        lock: wanted.0,
-        names,
-    };
-
-    // A failover can end while a failure is being explained. A free lock is not reported as busy.
-    let mut outcome = request(client, awaited, wanted, limit, output).await;
-    if wanted.1.is_try() && matches!(outcome, Err(Denial::NowFree(_))) {
-        outcome = request(client, awaited, wanted, limit, output).await;
+impl LockRequest<'_> {
+    /// Acquires all the locks. This function is cancel safe: dropping the future releases any locks
+    /// acquired so far.
+    pub(crate) async fn take(self, names: &[ResourceKey]) -> Result<Taken, Failure> {
+        self.limit.retry(|| self.take_once(names)).await
     }
-    let guards =
-        outcome.map_err(|(Denial::Confirmed(failure) | Denial::NowFree(failure))| failure)?;
 
-    let domain = Some(client.domain().clone());
-    let issuer = Vec::new();
-    let taken = Taken {
-        guards,
-        domain,
-        issuer,
-        boot: None,
-    }
-    .issued_by(endpoints, client);
-    // An earlier lock can be lost during the wait for a later one.
-    if let Some(LostLock { name, why }) = taken.current_loss() {
-        let why = AcquireError::SessionLost(why);
-        return Err(Failure::acquire(&output::readable(&name), &why, conflict));
-    }
-    Ok(taken)
-}
+    async fn take_once(self, names: &[ResourceKey]) -> Result<Taken, Failure> {
+        let conflict = Exit(self.args.conflict_exit_code);
+        let awaited = Awaited {
+            endpoints: self.endpoints,
+            lock: self.selection,
+            names,
+        };
 
-/// Requests the locks once, and explains a failure.
-async fn request(
-    client: &Client,
-    awaited: Awaited<'_>,
-    wanted: Wanted<'_>,
-    limit: CommandWait,
-    output: Output,
-) -> Result<Guards, Denial> {
-    let done = tokio::select! {
-        done = ask(client, awaited.names, wanted, limit.for_request()) => done,
-        name = causes::closed(awaited), if wanted.1.is_try() => Err(LockAllError::Lock {
-            name: name.as_bytes().into(),
-            why: AcquireError::Busy { holders: Vec::new() },
-        }),
-        () = causes::tell(client, awaited, output) => unreachable!("this future never completes"),
-    };
-
-    match done {
-        Ok(guards) => Ok(guards),
-        Err(LockAllError::Lock { name, why }) => {
-            let key = ResourceKey::new(&name);
-            let names =
-                &[key.map_err(|error| Denial::Confirmed(Failure::new(Exit::USAGE, error)))?];
-            Err(explain(client, Awaited { names, ..awaited }, wanted, limit, why).await)
+        // A failover can end while a failure is being explained. A free lock is not reported as
+        // busy.
+        let mut outcome = self.request(awaited).await;
+        if self.args.is_try() && matches!(outcome, Err(Denial::NowFree(_))) {
+            outcome = self.request(awaited).await;
         }
-        Err(error) => Err(Denial::Confirmed(Failure::new(Exit::USAGE, error))),
-    }
-}
+        let guards =
+            outcome.map_err(|(Denial::Confirmed(failure) | Denial::NowFree(failure))| failure)?;
 
-/// Builds the failure for the one lock in `awaited`. A lock is reported as busy only if a server
-/// has answered.
-async fn explain(
-    client: &Client,
-    awaited: Awaited<'_>,
-    wanted: Wanted<'_>,
-    limit: CommandWait,
-    mut why: AcquireError,
-) -> Denial {
-    let name = output::readable(awaited.names[0].as_bytes());
-    let (mut cause, type_id) = (None, awaited.lock.type_id());
-    let mut denial: fn(Failure) -> Denial = Denial::Confirmed;
-    if why == AcquireError::Unavailable {
-        let refusal = client
-            .refusal()
-            .map(|it| output::escape_text(&it.to_string()));
-        let unreachable = || client.describe_unreachable_root(type_id, &awaited.names[0]);
-        cause = match refusal.or_else(unreachable) {
-            Some(text) => Some(Cause::Closed(text)),
-            None => causes::find(awaited, CauseFilter::Trouble).await,
+        let mut taken = Taken::new(guards).issued_by(self.endpoints, self.client);
+        taken.domain = Some(self.client.domain().clone());
+        // An earlier lock can be lost during the wait for a later one.
+        if let Some(LostLock { name, why }) = taken.current_loss() {
+            let why = AcquireError::SessionLost(why);
+            return Err(Failure::acquire(&output::readable(&name), &why, conflict));
+        }
+        Ok(taken)
+    }
+
+    /// Requests the locks once, and explains a failure.
+    async fn request(self, awaited: Awaited<'_>) -> Result<Guards, Denial> {
+        let done = tokio::select! {
+            done = self.ask(awaited.names, self.limit.for_request()) => done,
+            name = causes::closed(awaited), if self.args.is_try() => Err(LockAllError::Lock {
+                name: name.as_bytes().into(),
+                why: AcquireError::Busy { holders: Vec::new() },
+            }),
+            () = causes::tell(self.client, awaited, self.output) => {
+                unreachable!("this future never completes")
+            }
         };
-    } else if let AcquireError::Busy { holders } | AcquireError::Timeout { holders, .. } = &mut why
-        // The error may name only the holder's node, so query the server for details.
-        && !holders.iter().any(|one| one.kind == BlockerKind::Holder && !one.mode.is_empty())
-    {
-        // Time is left only with both `-n` and `-w`, where the cause decides whether to try again.
-        let time_left = limit.left().unwrap_or_default();
-        let found = causes::try_find(awaited, CauseFilter::Anything, time_left).await;
-        let has_timed_out = found.is_err();
-        let is_holder =
-            |one: &Holder| one.kind == BlockerKind::Holder && one.node != BEFORE_RESTART;
-        cause = match found.ok().flatten() {
-            Some(Cause::Recovering(_)) if holders.iter().any(is_holder) => None,
-            found => found,
-        };
-        if cause.is_some() {
-            holders.clear();
-        } else if !time_left.is_zero() || holders.iter().all(|one| one.kind == BlockerKind::Older) {
-            // The blocker may have left, or its lease may have expired, during the diagnosis.
-            match try_again(client, awaited.names, wanted, has_timed_out).await {
-                TryOutcome::Granted => denial = Denial::NowFree,
-                TryOutcome::Busy => {}
-                TryOutcome::Unanswered => {
-                    cause = Some(Cause::Closed("its server is not responding".into()));
+
+        match done {
+            Ok(guards) => Ok(guards),
+            Err(LockAllError::Lock { name, why }) => {
+                let key = ResourceKey::new(&name).map_err(Failure::usage);
+                let names = &[key.map_err(Denial::Confirmed)?];
+                Err(self.explain(Awaited { names, ..awaited }, why).await)
+            }
+            Err(error) => Err(Denial::Confirmed(Failure::usage(error))),
+        }
+    }
+
+    /// Builds the failure for the one lock in `awaited`. A lock is reported as busy only if a
+    /// server has answered.
+    async fn explain(self, awaited: Awaited<'_>, mut why: AcquireError) -> Denial {
+        let name = output::readable(awaited.names[0].as_bytes());
+        let (mut cause, type_id) = (None, awaited.lock.type_id());
+        let mut denial: fn(Failure) -> Denial = Denial::Confirmed;
+        if why == AcquireError::Unavailable {
+            let client = self.client;
+            let refusal = client.refusal().map(|refusal| refusal.to_string());
+            let refusal = refusal.as_deref().map(output::escape_text);
+            let unreachable = || client.describe_unreachable_root(type_id, &awaited.names[0]);
+            cause = match refusal.or_else(unreachable) {
+                Some(text) => Some(Cause::Closed(text)),
+                None => causes::find(awaited, CauseFilter::Trouble).await,
+            };
+        } else if let AcquireError::Busy { holders } | AcquireError::Timeout { holders, .. } =
+            &mut why
+            // The error may name only the holder's node, so query the server for details.
+            && !holders.iter().any(|one| one.kind == BlockerKind::Holder && !one.mode.is_empty())
+        {
+            // Time is left only with both `-n` and `-w`, where the cause decides whether to try
+            // again.
+            let time_left = self.limit.left().unwrap_or_default();
+            let found = causes::try_find(awaited, CauseFilter::Anything, time_left).await;
+            let has_timed_out = found.is_err();
+            let is_holder =
+                |one: &Holder| one.kind == BlockerKind::Holder && one.node != BEFORE_RESTART;
+            cause = match found.ok().flatten() {
+                Some(Cause::Recovering(_)) if holders.iter().any(is_holder) => None,
+                found => found,
+            };
+            if cause.is_some() {
+                holders.clear();
+            } else if !time_left.is_zero()
+                || holders.iter().all(|one| one.kind == BlockerKind::Older)
+            {
+                // The blocker may have left, or its lease may have expired, during the diagnosis.
+                match self.try_again(awaited.names, has_timed_out).await {
+                    TryOutcome::Granted => denial = Denial::NowFree,
+                    TryOutcome::Busy => {}
+                    TryOutcome::Unanswered => {
+                        cause = Some(Cause::Closed("its server is not responding".into()));
+                    }
                 }
             }
         }
+        denial(failure_of(&name, &why, cause, self.args))
     }
-    denial(failure_of(&name, &why, cause, wanted.1))
+
+    /// Checks whether a server answers a try request. Unlike a query, the request passes through an
+    /// agent, so this also works if only the agent may connect to the server.
+    async fn try_again(self, names: &[ResourceKey], has_query_timed_out: bool) -> TryOutcome {
+        let started = Instant::now();
+        let Err(LockAllError::Lock { why, .. }) = self.ask(names, Some(Duration::ZERO)).await
+        else {
+            return TryOutcome::Granted;
+        };
+
+        let is_answered = match why.holders() {
+            [] => why != AcquireError::Unavailable && started.elapsed() < UNANSWERED_AFTER,
+            // An agent reports an older request without asking the server.
+            blockers => {
+                !has_query_timed_out || blockers.iter().any(|one| one.kind != BlockerKind::Older)
+            }
+        };
+        if is_answered {
+            TryOutcome::Busy
+        } else {
+            TryOutcome::Unanswered
+        }
+    }
+
+    /// Requests the locks. A `wait` of zero makes try requests.
+    async fn ask(
+        self,
+        names: &[ResourceKey],
+        wait: Option<Duration>,
+    ) -> Result<Guards, LockAllError> {
+        let label = self.args.label.as_deref();
+        let mode = match self.selection {
+            Selection(AnyMode::ReadWrite(mode)) => mode,
+            Selection(lock) => {
+                let guards = GuardsInTurn::take(self.client, names, lock, label, wait).await?;
+                return Ok(Guards::InTurn(guards, lock));
+            }
+        };
+        let named = names
+            .iter()
+            .map(|name| LockSpec::new(name.as_bytes(), mode));
+        let request = match wait {
+            Some(wait) => self.client.lock_all(named).timeout(wait),
+            None => self.client.lock_all(named),
+        };
+        // Without a label, prefetched credit would be taken on the fast path, whose holds do not
+        // report their mode to other clients.
+        let mut request = request.label(label.unwrap_or_default());
+        if self.args.standby {
+            request = request.standby();
+        }
+        Ok(Guards::ReadWrite(request.await?, mode))
+    }
 }
 
 /// Builds the failure of a request for the lock `name`, whose exit code tells contention from an
@@ -258,7 +295,7 @@ fn failure_of(name: &str, why: &AcquireError, cause: Option<Cause>, args: &ModeA
             failure.error = with_cause(&failure.error, &text);
         }
         Some(Cause::Recovering(text) | Cause::Closed(text)) => {
-            failure = Failure::new(Exit::UNAVAILABLE, format_args!("lock '{name}': {text}"))
+            failure = Failure::unavailable(format_args!("lock '{name}': {text}"))
                 .hint("the lock has no known holder; try again later");
         }
         None => {}
@@ -272,115 +309,42 @@ fn with_cause(error: &str, cause: &str) -> String {
     format!("{}: {cause}", known.unwrap_or(error))
 }
 
-/// Checks whether a server answers a try request. Unlike a query, the request passes through an
-/// agent, so this also works if only the agent may connect to the server.
-async fn try_again(
-    client: &Client,
-    names: &[ResourceKey],
-    wanted: Wanted<'_>,
-    has_query_timed_out: bool,
-) -> TryOutcome {
-    let started = Instant::now();
-    let Err(LockAllError::Lock { why, .. }) =
-        ask(client, names, wanted, Some(Duration::ZERO)).await
-    else {
-        return TryOutcome::Granted;
-    };
-
-    let is_answered = match why.holders() {
-        [] => why != AcquireError::Unavailable && started.elapsed() < UNANSWERED_AFTER,
-        // An agent reports an older request without asking the server.
-        blockers => {
-            !has_query_timed_out || blockers.iter().any(|one| one.kind != BlockerKind::Older)
-        }
-    };
-    if is_answered {
-        TryOutcome::Busy
-    } else {
-        TryOutcome::Unanswered
-    }
-}
-
-/// Requests the locks. A `wait` of zero makes try requests.
-async fn ask(
-    client: &Client,
-    names: &[ResourceKey],
-    wanted: Wanted<'_>,
-    wait: Option<Duration>,
-) -> Result<Guards, LockAllError> {
-    let label = wanted.1.label.as_deref();
-    let mode = match wanted.0 {
-        Selection(AnyMode::ReadWrite(mode)) => mode,
-        Selection(lock) => {
-            let guards = GuardsInTurn::take(client, names, lock, label, wait).await?;
-            return Ok(Guards::InTurn(guards, lock));
-        }
-    };
-    let named = names
-        .iter()
-        .map(|name| LockSpec::new(name.as_bytes(), mode));
-    let request = match wait {
-        Some(wait) => client.lock_all(named).timeout(wait),
-        None => client.lock_all(named),
-    };
-    // Without a label, prefetched credit would be taken on the fast path, whose holds do not report
-    // their mode to other clients.
-    let mut request = request.label(label.unwrap_or_default());
-    if wanted.1.standby {
-        request = request.standby();
-    }
-    Ok(Guards::ReadWrite(request.await?, mode))
-}
-
 impl From<files::FileNames> for Taken {
     fn from(guards: files::FileNames) -> Self {
-        Self {
-            guards: Guards::Files(guards),
-            domain: None,
-            issuer: Vec::new(),
-            boot: None,
-        }
+        Self::new(Guards::Files(guards))
     }
 }
 
 impl From<Working> for Taken {
     fn from(working: Working) -> Self {
+        Self::new(Guards::Operation(Box::new(working)))
+    }
+}
+
+impl Taken {
+    const fn new(guards: Guards) -> Self {
         Self {
-            guards: Guards::Operation(Box::new(working)),
+            guards,
             domain: None,
             issuer: Vec::new(),
             boot: None,
         }
     }
-}
 
-impl Taken {
     /// Records that the locks come from the lock service at `endpoints`.
     pub(crate) fn issued_by(mut self, endpoints: &[String], client: &Client) -> Self {
         self.issuer = environment::portable_addresses(endpoints);
         self.boot = Some(client.boot());
         // Record the other cluster members too, because the locks can outlive the members at
         // `endpoints`.
-        let cluster = client
-            .domain()
-            .view()
-            .filter(|view| view.members().len() > 1);
+        let view = client.domain().view();
+        let cluster = view.filter(|view| view.members().len() > 1);
         for member in cluster.iter().flat_map(|view| view.members()) {
             if !self.issuer.contains(&member.address) {
                 self.issuer.push(member.address.clone());
             }
         }
         self
-    }
-
-    /// Returns the addresses of the lock service, if they were recorded.
-    pub(crate) fn issuer(&self) -> &[String] {
-        &self.issuer
-    }
-
-    /// Returns the incarnation of the client that holds the locks, if it was recorded.
-    pub(crate) const fn boot(&self) -> Option<Boot> {
-        self.boot
     }
 
     /// Returns the resource type of the locks.

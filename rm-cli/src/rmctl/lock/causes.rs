@@ -77,7 +77,7 @@ pub(crate) async fn try_find(
 }
 
 async fn diagnose(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
-    let opened = Servers::open(awaited.endpoints, Output::new(false).quiet()).await;
+    let opened = Servers::open(awaited.endpoints, Output::QUIET).await;
     let mut servers = match opened {
         Ok(servers) => servers,
         // A caller may have the right to lock, but not to inspect.
@@ -110,15 +110,14 @@ async fn blocker(servers: &mut Servers, lock: Selection, name: &ResourceKey) -> 
     for (key, compatible) in lock.steps(name).ok()?.iter().rev() {
         let resource = ResourceId::new(lock.type_id(), key);
         let graph = survey::graph_of(servers, &resource).await.ok();
-        let graph = graph.filter(|graph| !graph.is_undecided());
-        let cause = match graph
-            .as_ref()
-            .is_some_and(|graph| graph.is_only_possibly_held(compatible))
-        {
+        let Some(graph) = graph.filter(|graph| !graph.is_undecided()) else {
+            continue;
+        };
+        let cause = match graph.is_only_possibly_held(compatible) {
             true => Cause::Unresponsive,
             false => Cause::Busy,
         };
-        match graph.and_then(|graph| render::conflict(graph, compatible)) {
+        match render::conflict(graph, compatible) {
             Some(text) if key == name => return Some(cause(text)),
             Some(text) => return Some(cause(format!("at '{}': {text}", readable(key.as_bytes())))),
             None => {}
@@ -147,29 +146,26 @@ pub(crate) async fn closed(awaited: Awaited<'_>) -> ResourceKey {
 /// never completes.
 pub(crate) async fn tell(client: &Client, awaited: Awaited<'_>, output: Output) {
     tokio::time::sleep(SILENCE_MAX).await;
-    let sought = if stderr().is_terminal() {
+    let mut sought = if stderr().is_terminal() {
         CauseFilter::Anything
     } else {
         CauseFilter::Trouble
     };
-    let mut cause = find(awaited, sought).await;
-    while cause.is_none() {
+    let cause = loop {
+        if let Some(cause) = find(awaited, sought).await {
+            break cause;
+        }
         wait_for_disconnect(client).await;
-        cause = find(awaited, CauseFilter::Trouble).await;
-    }
-    let name = awaited
-        .names
-        .first()
-        .map_or_else(String::new, |name| readable(name.as_bytes()));
-    if let Some(
-        Cause::Busy(text)
-        | Cause::Unresponsive(text)
-        | Cause::Recovering(text)
-        | Cause::Closed(text),
-    ) = cause
-    {
-        output.notice("rmctl", &format!("waiting for lock '{name}': {text}"));
-    }
+        sought = CauseFilter::Trouble;
+    };
+
+    let (Cause::Busy(text)
+    | Cause::Unresponsive(text)
+    | Cause::Recovering(text)
+    | Cause::Closed(text)) = cause;
+    let first = awaited.names.first();
+    let name = first.map_or_else(String::new, |name| readable(name.as_bytes()));
+    output.notice(&format!("waiting for lock '{name}': {text}"));
     pending().await
 }
 

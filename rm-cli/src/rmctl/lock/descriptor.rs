@@ -33,11 +33,8 @@ pub(super) fn apply(args: &LockArgs) -> Result<(), Failure> {
         _ => None,
     };
     let number: RawFd = number.ok_or_else(|| {
-        Failure::new(
-            Exit::USAGE,
-            "a command or a file descriptor number is required",
-        )
-        .hint("use: rmctl lock --file PATH -- COMMAND, or: rmctl lock --file FD")
+        Failure::usage("a command or a file descriptor number is required")
+            .hint("use: rmctl lock --file PATH -- COMMAND, or: rmctl lock --file FD")
     })?;
     let file = inherited(number).map_err(|error| {
         let error = format!("cannot use file descriptor {number}: {error}");

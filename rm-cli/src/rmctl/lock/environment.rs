@@ -26,7 +26,8 @@ use rm_node::Address;
 use super::acquire::Taken;
 use crate::args::{describe_type, parse_type};
 use crate::io::escape::{escape, unescape};
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
+use crate::io::output::join;
 use crate::remote::endpoints::addresses;
 use crate::remote::nesting::{self, CALLS, HOLDS};
 
@@ -59,37 +60,31 @@ impl CallHolds {
         if text.as_bytes().starts_with(OVERFLOW.as_bytes()) {
             let error = "the enclosing calls hold more locks than RM_HOLDS can list";
             let hint = "use fewer locks or shorter names, or unset RM_HOLDS for an unfenced write";
-            return Err(Failure::new(Exit::USAGE, error).hint(hint));
+            return Err(Failure::usage(error).hint(hint));
         }
         let calls = text
             .to_str()
             .and_then(|text| text.lines().map(Self::decode).collect());
         calls.ok_or_else(|| {
-            Failure::new(Exit::USAGE, "RM_HOLDS is malformed")
+            Failure::usage("RM_HOLDS is malformed")
                 .hint("pass it on exactly as 'rmctl lock' sets it, with its newlines")
         })
     }
 
     fn encode(&self) -> String {
-        let field = |text: String| {
-            if text.is_empty() {
-                EMPTY_FIELD.into()
-            } else {
-                text
-            }
+        let field = |text: String| match text.is_empty() {
+            true => EMPTY_FIELD.into(),
+            false => text,
         };
-        let endpoints = self
-            .endpoints
-            .iter()
-            .map(|it| escape(it.as_bytes(), &[',']));
+        let escaped = |endpoint: &String| escape(endpoint.as_bytes(), &[',']);
         let head = [
             describe_type(self.type_id),
-            field(endpoints.collect::<Vec<_>>().join(",")),
+            field(join(self.endpoints.iter().map(escaped), ",")),
             field(self.operation.clone().unwrap_or_default()),
         ];
         let locks = self.locks.iter();
         let locks = locks.map(|(name, token)| format!("{}={token}", escape(name, &['='])));
-        head.into_iter().chain(locks).collect::<Vec<_>>().join(" ")
+        join(head.into_iter().chain(locks), " ")
     }
 
     fn decode(line: &str) -> Option<Self> {
@@ -122,8 +117,8 @@ pub(crate) fn export(taken: &Taken, command: &mut Command) {
         command.env_remove("RM_FENCE");
         return;
     }
-    let tokens: Vec<_> = fences.iter().map(|(_, token)| token.to_string()).collect();
-    command.env("RM_FENCE", tokens.join("\n"));
+    let tokens = fences.iter().map(|(_, token)| token);
+    command.env("RM_FENCE", join(tokens, "\n"));
     if taken.is_null() {
         // `innermost_type` recognizes only the null mode of the six-mode lock.
         if taken.type_id() != rm_dlm::DlmType::ID {
@@ -140,12 +135,9 @@ pub(crate) fn export(taken: &Taken, command: &mut Command) {
     });
     let own = CallHolds {
         type_id: taken.type_id(),
-        endpoints: taken.issuer().to_vec(),
+        endpoints: taken.issuer.clone(),
         operation,
-        locks: fences
-            .iter()
-            .map(|(name, token)| (name.to_vec(), *token))
-            .collect(),
+        locks: Vec::from_iter(fences.iter().map(|(name, token)| (name.to_vec(), *token))),
     };
     let mut holds = env::var_os(HOLDS).unwrap_or_default();
     if !holds.is_empty() {
@@ -154,11 +146,9 @@ pub(crate) fn export(taken: &Taken, command: &mut Command) {
     holds.push(own.encode());
     let fits = holds.len() <= HOLDS_BYTES_MAX;
     command.env(HOLDS, if fits { &holds } else { OsStr::new(OVERFLOW) });
-    command.envs(
-        taken
-            .boot()
-            .map(|boot| (CALLS, nesting::calls_for_command(boot))),
-    );
+    if let Some(boot) = taken.boot {
+        command.env(CALLS, nesting::calls_for_command(boot));
+    }
 }
 
 /// Resolves `endpoints` to addresses that remain valid if the working directory changes.
@@ -198,18 +188,9 @@ pub(crate) fn innermost_locks() -> Result<NamedTokens, Failure> {
     let (Some(names), Some(tokens)) = (variable("RM_LOCK"), variable("RM_FENCE")) else {
         return Ok(Vec::new());
     };
-    let tokens = tokens.to_str().and_then(|tokens| {
-        let lines = tokens.lines();
-        lines
-            .map(|token| token.parse().ok())
-            .collect::<Option<Vec<u64>>>()
-    });
-    let tokens = tokens.ok_or_else(|| {
-        Failure::new(
-            Exit::USAGE,
-            "RM_FENCE must have a fencing token on each line",
-        )
-    })?;
+    let parse = |text: &str| text.lines().map(|token| token.parse().ok()).collect();
+    let malformed = || Failure::usage("RM_FENCE must have a fencing token on each line");
+    let tokens: Vec<u64> = tokens.to_str().and_then(parse).ok_or_else(malformed)?;
     let names = names.as_bytes();
     // Names are separated by newlines, so a name that contains one is always the only lock of its
     // call. Recognize such a name by finding it in `RM_HOLDS`.
@@ -222,13 +203,10 @@ pub(crate) fn innermost_locks() -> Result<NamedTokens, Failure> {
         }
     }
     let names = names.strip_suffix(b"\n").unwrap_or(names);
-    let names: Vec<_> = names
-        .split(|byte| *byte == b'\n')
-        .map(<[u8]>::to_vec)
-        .collect();
+    let names = Vec::from_iter(names.split(|byte| *byte == b'\n').map(<[u8]>::to_vec));
     if names.len() != tokens.len() {
         let error = "RM_LOCK and RM_FENCE must have the same number of lines";
-        return Err(Failure::new(Exit::USAGE, error).hint(
+        return Err(Failure::usage(error).hint(
             "a name that contains a line break must be passed on exactly as 'rmctl lock' sets it",
         ));
     }

@@ -75,7 +75,7 @@ impl FileGuards {
                  later requests: lock a file that stays in place",
                 readable(name.as_bytes())
             );
-            output.notice("rmctl", &text);
+            output.notice(&text);
         }
     }
 }

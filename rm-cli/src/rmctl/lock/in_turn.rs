@@ -70,20 +70,16 @@ impl GuardsInTurn {
 
     /// Waits until any of the locks is lost.
     pub(crate) async fn lost(&self) -> LostLock {
-        let losses = self
-            .held
-            .iter()
-            .map(|(name, guard)| (name, guard.loss_signal()));
-        let mut losses: Vec<_> = losses.collect();
+        let held = self.held.iter();
+        let mut losses = Vec::from_iter(held.map(|(name, guard)| (name, guard.loss_signal())));
         let first = poll_fn(|cx| {
-            let lost = losses.iter_mut().find_map(|(name, lost)| {
-                let Poll::Ready(Some(why)) = Pin::new(lost).poll(cx) else {
-                    return None;
-                };
-                let name = name.clone();
-                Some(LostLock { name, why })
-            });
-            lost.map_or(Poll::Pending, Poll::Ready)
+            for (name, lost) in &mut losses {
+                if let Poll::Ready(Some(why)) = Pin::new(lost).poll(cx) {
+                    let name = name.clone();
+                    return Poll::Ready(LostLock { name, why });
+                }
+            }
+            Poll::Pending
         });
         first.await
     }

@@ -102,7 +102,7 @@ impl Selection {
             }
             (AnyMode::Path(_), _) => {
                 let error = "only one path can be locked, because two path locks can deadlock";
-                Err(Failure::new(Exit::USAGE, error).hint("lock a common ancestor instead"))
+                Err(Failure::usage(error).hint("lock a common ancestor instead"))
             }
             _ => Ok(names),
         }
@@ -129,24 +129,21 @@ impl Selection {
 fn path_steps(path: &ResourceKey, mode: LockMode) -> Result<Vec<Step>, Failure> {
     let invalid = |error: &dyn std::fmt::Display| {
         let path = readable(path.as_bytes());
-        Failure::new(Exit::USAGE, format_args!("path '{path}': {error}"))
+        Failure::usage(format_args!("path '{path}': {error}"))
     };
     let steps = PathType::steps(path.as_bytes(), mode != LockMode::Read);
     let table = PathType::layout(&PathType.capital(path)).map(|layout| layout.table());
     let table = table.unwrap_or_default();
-    let step = |(name, mode): (Vec<u8>, usize)| {
+    let mut keys = Vec::new();
+    for (name, mode) in steps.map_err(|error| invalid(&error))? {
         let key = ResourceKey::new(&name).map_err(|error| invalid(&error))?;
-        let mut modes = compatible(&table, mode);
+        let mut modes = compatible(&table, mode as usize);
         if name == PathType::ROOT {
             modes.iter_mut().for_each(PathType::rename_root_mode);
         }
-        Ok((key, modes))
-    };
-    let steps = steps.map_err(|error| invalid(&error))?;
-    steps
-        .into_iter()
-        .map(|(name, mode)| step((name, mode as usize)))
-        .collect()
+        keys.push((key, modes));
+    }
+    Ok(keys)
 }
 
 fn compatible(table: &ModeTable, mode: usize) -> Vec<String> {
@@ -160,7 +157,7 @@ fn declare(found: &TypeDescription) -> Result<DeclaredType, Failure> {
         let error = format!("the type '{name}' is not defined by a conflict table");
         let hint = "use rw-lock, dlm, path, or a custom type for which 'rmctl types' lists modes; \
                     for a semaphore, use 'rmctl lock --permits N' without --type";
-        return Err(Failure::new(Exit::USAGE, error).hint(hint));
+        return Err(Failure::usage(error).hint(hint));
     }
     DeclaredType::new(found.id, &found.name, &found.table).map_err(|error| {
         let error = escape_text(&error.to_string());
@@ -182,7 +179,7 @@ fn find_mode(kind: &str, names: &[&str], wanted: Option<&str>) -> Result<usize, 
         None => format!("a lock of the type '{kind}' needs a mode"),
     };
     let names = escape_text(&names.join(", "));
-    Err(Failure::new(Exit::USAGE, error).hint(format!(
+    Err(Failure::usage(error).hint(format!(
         "use --mode with one of {names}, or choose another --type"
     )))
 }

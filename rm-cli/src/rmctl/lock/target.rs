@@ -14,7 +14,7 @@ use rm_core::id::ResourceKey;
 
 use super::acquire;
 use crate::args::{LockArgs, name_of};
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
 use crate::io::output::{excerpt, readable};
 
 /// The shell to use if `SHELL` is unset or empty.
@@ -48,19 +48,16 @@ impl LockTarget {
             names.extend(command.drain(..=second).take(second));
         }
         if names.is_empty() || (command.is_empty() && args.text.is_none()) {
-            return Err(Failure::new(
-                Exit::USAGE,
-                "a lock name and a command are required",
-            )
-            .hint("use: rmctl lock NAME -- COMMAND; if the name begins with a dash: rmctl lock -- \
-             NAME -- COMMAND"));
+            let hint = "use: rmctl lock NAME -- COMMAND; if the name begins with a dash: \
+                        rmctl lock -- NAME -- COMMAND";
+            return Err(Failure::usage("a lock name and a command are required").hint(hint));
         }
 
         // In `job su nobody -c TEXT`, the words after the first are a command that lacks its `--`.
         if args.text.is_some() && names.len() > 1 {
             let hint = "put -- before a command that has its own -c: rmctl lock NAME -- COMMAND; \
                         for several locks, use: rmctl lock NAME NAME -- -c TEXT";
-            return Err(Failure::new(Exit::USAGE, "-c accepts only one lock name").hint(hint));
+            return Err(Failure::usage("-c accepts only one lock name").hint(hint));
         }
 
         let text = args.text.clone().or_else(|| match &command[..] {
@@ -72,10 +69,7 @@ impl LockTarget {
             command = vec![shell.unwrap_or(OsStr::new(SHELL)).into(), "-c".into(), text];
         }
         if args.file && names.iter().any(|name| name.is_empty()) {
-            return Err(Failure::new(
-                Exit::USAGE,
-                "the path of a lock file must not be empty",
-            ));
+            return Err(Failure::usage("the path of a lock file must not be empty"));
         }
 
         // A semaphore's limit is part of its name. An empty name must stay invalid.
@@ -94,7 +88,7 @@ impl LockTarget {
                 names.len(),
                 VARIABLE_BYTES_MAX >> 10
             );
-            return Err(Failure::new(Exit::USAGE, error)
+            return Err(Failure::usage(error)
                 .hint("use fewer locks, or one lock that covers several resources"));
         }
         Ok(Self { names, command })
@@ -105,11 +99,8 @@ impl LockTarget {
         let key = |name: &OsString| {
             name_of(name.clone()).map_err(|error| {
                 let name = excerpt(&readable(name.as_bytes()));
-                Failure::new(
-                    Exit::USAGE,
-                    format_args!("invalid lock name '{name}': {error}"),
-                )
-                .hint("see --help")
+                Failure::usage(format_args!("invalid lock name '{name}': {error}"))
+                    .hint("see --help")
             })
         };
         self.names.iter().map(key).collect()
@@ -122,6 +113,7 @@ mod tests {
 
     use super::*;
     use crate::args::{Rmctl, RmctlCommand};
+    use crate::io::exit::Exit;
 
     fn target(args: &[&str]) -> Result<(Vec<String>, Vec<String>), Exit> {
         let all = ["rmctl", "lock"].iter().chain(args);

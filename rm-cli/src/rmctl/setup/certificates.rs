@@ -130,7 +130,7 @@ pub(super) struct CertificateIssuer<'a> {
     etcd: Issuer<'static, KeyPair>,
     fingerprints: &'a [String; 2],
     days: u32,
-    issued: Vec<IssuedLine>,
+    pub(super) issued: Vec<IssuedLine>,
 }
 
 impl<'a> CertificateIssuer<'a> {
@@ -192,11 +192,6 @@ impl<'a> CertificateIssuer<'a> {
             AuthorityKind::Etcd => etcd,
         }
     }
-
-    /// Returns the certificates that have been issued.
-    pub(super) fn issued(&self) -> &[IssuedLine] {
-        &self.issued
-    }
 }
 
 /// Loads a CA's key, and writes the CA's certificate if it is missing. The CA's name depends only
@@ -216,9 +211,8 @@ fn load_authority(
     let mut params = parameters(&format!("{} CA {fingerprint}", kind.name()), AUTHORITY_DAYS);
     // A renewal keeps this certificate, so a wrong clock must not make it invalid.
     params.not_before = date_time_ymd(2020, 1, 1);
-    params.not_after = params
-        .not_after
-        .max(params.not_before + DAY * AUTHORITY_DAYS);
+    let earliest_expiry = params.not_before + DAY * AUTHORITY_DAYS;
+    params.not_after = params.not_after.max(earliest_expiry);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let file = kind.certificate_file();

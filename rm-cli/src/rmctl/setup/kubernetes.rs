@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::certificates::{AuthorityKind, CertificateIssuer, CertificateSubject, IssuedFiles};
 use super::directory::PRIVATE;
 use crate::args::SetupHost;
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
 
 /// The number of pods in the chart's `StatefulSet`.
 const PODS: usize = 3;
@@ -57,7 +57,7 @@ impl HelmRelease {
     ) -> Result<(), Failure> {
         if let Some(address) = names.iter().find(|it| matches!(it, SetupHost::Address(_))) {
             let error = format!("cannot name a Secret after the address {address}");
-            return Err(Failure::new(Exit::USAGE, error).hint("specify the application's name"));
+            return Err(Failure::usage(error).hint("specify the application's name"));
         }
         for name in names {
             let folder = format!("clients/{name}");

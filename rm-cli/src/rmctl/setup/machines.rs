@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::certificates::{AuthorityKind, CertificateIssuer, CertificateSubject};
 use super::directory::{EXECUTABLE, PUBLIC, SetupDirectory, unusable};
 use crate::args::SetupHost;
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
 
 pub(super) const RMD_PORT: u16 = 7600;
 const MONITORING_PORT: u16 = 7681;
@@ -84,7 +84,7 @@ impl Machines {
         let (directory, folder) = (issuer.directory, format!("members/{host}"));
         if has_agent(directory, host) {
             let error = format!("{host} runs an agent, so it cannot also run a member");
-            return Err(Failure::new(Exit::USAGE, error).hint("specify another machine"));
+            return Err(Failure::usage(error).hint("specify another machine"));
         }
         let runs_etcd = self.etcd.contains(host);
         let subject = |authority, is_server: bool| CertificateSubject {
@@ -126,7 +126,7 @@ impl Machines {
             && let Some(name) = names.iter().find(|name| members.contains(name))
         {
             let error = format!("{name} runs a member, so it cannot also run an agent");
-            return Err(Failure::new(Exit::USAGE, error)
+            return Err(Failure::usage(error)
                 .hint("add --no-agent, and let its programs connect to the members directly"));
         }
         for name in names {
@@ -278,14 +278,9 @@ const HEADER: &str =
 pub(super) fn check_rules(directory: &SetupDirectory) -> Result<(), Failure> {
     // The script is written after the rules.
     if directory.has("deploy") && !directory.has("rules.toml") {
-        let failure = unusable(
-            "read",
-            &directory.path("rules.toml"),
-            &"the file is missing",
-        );
-        return Err(
-            failure.hint("restore it from a backup, or from /etc/rm/rules.toml on a member")
-        );
+        let path = directory.path("rules.toml");
+        let hint = "restore it from a backup, or from /etc/rm/rules.toml on a member";
+        return Err(unusable("read", &path, &"the file is missing").hint(hint));
     }
     Ok(())
 }

@@ -68,14 +68,14 @@ pub(crate) fn run(args: &SetupArgs, output: Output) -> Result<Exit, Failure> {
         Deployment::Machines(machines) => write_machines(machines, &args.command, &mut issuer)?,
         Deployment::Kubernetes(release) => write_secrets(release, &args.command, &mut issuer)?,
     }
-    for line in issuer.issued() {
+    for line in &issuer.issued {
         output.print(line, || {
             let (file, identity, expires) = (&line.file, &line.identity, &line.expires);
             format!("{file}: {identity}, valid until {expires}")
         })?;
     }
     let next = next_step(&deployment, &args.command, directory.root());
-    output.notice("rmctl", &next);
+    output.notice(&next);
     Ok(Exit::OK)
 }
 
@@ -84,7 +84,7 @@ fn plan_machines(hosts: &[SetupHost], output: Output) -> Result<Deployment, Fail
     etcd.sort();
     if let Some(pair) = etcd.windows(2).find(|pair| pair[0] == pair[1]) {
         let error = format!("the host {} is listed twice", pair[0]);
-        return Err(Failure::new(Exit::USAGE, error).hint("list each machine once"));
+        return Err(Failure::usage(error).hint("list each machine once"));
     }
     // etcd checks that a peer connects from an address in its certificate.
     let has = |is_kind: fn(&IpAddr) -> bool| {
@@ -93,11 +93,11 @@ fn plan_machines(hosts: &[SetupHost], output: Output) -> Result<Deployment, Fail
     };
     if has(IpAddr::is_ipv4) && has(IpAddr::is_ipv6) {
         let error = "etcd cannot connect machines with IPv4 addresses to ones with IPv6 addresses";
-        return Err(Failure::new(Exit::USAGE, error).hint("use one kind of address"));
+        return Err(Failure::usage(error).hint("use one kind of address"));
     }
     if etcd.len() < 3 {
         let text = "a cluster of fewer than three machines stops when any one of them fails";
-        output.notice("rmctl", text);
+        output.notice(text);
     }
     Ok(Deployment::Machines(Machines { etcd }))
 }
@@ -139,8 +139,7 @@ fn write_secrets(
         SetupCommand::Client { names, .. } => release.add_clients(names, issuer),
         SetupCommand::Member { .. } => {
             let error = "cannot add a machine to a cluster that runs on Kubernetes";
-            Err(Failure::new(Exit::USAGE, error)
-                .hint("specify a directory that 'rmctl setup cluster' wrote"))
+            Err(Failure::usage(error).hint("specify a directory that 'rmctl setup cluster' wrote"))
         }
         SetupCommand::Cluster { .. }
         | SetupCommand::Kubernetes { .. }

@@ -10,7 +10,7 @@ use super::directory::{PUBLIC, SetupDirectory};
 use super::machines::{ETCD_CLIENT_PORT, Machines, RMD_PORT, has_agent};
 use super::record::Deployment;
 use crate::args::SetupHost;
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
 
 impl Machines {
     pub(super) fn replace_member(
@@ -66,25 +66,19 @@ impl Machines {
         new: &SetupHost,
     ) -> Result<(), Failure> {
         let has_both = self.etcd.contains(old) && self.etcd.contains(new);
-        let (error, hint) = if !directory.has(&format!("members/{old}/rmd.toml")) {
-            (
-                format!("{old} is not a member"),
-                "name a folder in 'members'",
-            )
-        } else if old == new || has_both || has_agent(directory, new) {
-            (
-                format!("{new} is already in use"),
-                "specify an empty machine",
-            )
-        } else if self.etcd == [old.clone()] {
-            (
-                format!("{old} runs the only etcd server"),
-                "set up a new cluster instead",
-            )
-        } else {
-            return Ok(());
-        };
-        Err(Failure::new(Exit::USAGE, error).hint(hint))
+        if !directory.has(&format!("members/{old}/rmd.toml")) {
+            let error = format!("{old} is not a member");
+            return Err(Failure::usage(error).hint("name a folder in 'members'"));
+        }
+        if old == new || has_both || has_agent(directory, new) {
+            let error = format!("{new} is already in use");
+            return Err(Failure::usage(error).hint("specify an empty machine"));
+        }
+        if self.etcd == [old.clone()] {
+            let error = format!("{old} runs the only etcd server");
+            return Err(Failure::usage(error).hint("set up a new cluster instead"));
+        }
+        Ok(())
     }
 
     /// Replaces the lists of the first members in all settings.
@@ -101,11 +95,8 @@ impl Machines {
             for host in directory.hosts(folder)? {
                 let file = format!("{folder}/{host}/{name}");
                 if directory.has(&file) {
-                    directory.replace(
-                        &file,
-                        &directory.read(&file)?.replace(&before, &after),
-                        PUBLIC,
-                    )?;
+                    let text = directory.read(&file)?.replace(&before, &after);
+                    directory.replace(&file, &text, PUBLIC)?;
                 }
             }
         }

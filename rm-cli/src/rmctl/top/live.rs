@@ -126,7 +126,10 @@ async fn ask(
                     sampler.prefix = filter.into_bytes();
                     continue;
                 }
-                Some(SamplerCommand::Why(name)) => SamplerUpdate::Why(explain(&mut sampler, &name).await),
+                Some(SamplerCommand::Why(name)) => {
+                    let text = explain(&mut sampler, &name).await;
+                    SamplerUpdate::Why(text.unwrap_or_else(|failure| escape_text(&failure.error)))
+                }
                 None => return,
             },
         };
@@ -136,23 +139,12 @@ async fn ask(
     }
 }
 
-/// Returns the `rmctl why` report for a lock. `name` is in hexadecimal.
-async fn explain(sampler: &mut Sampler, name: &str) -> String {
-    match explained(sampler, name).await {
-        Ok(text) => text,
-        Err(failure) => escape_text(&failure.error),
-    }
-}
-
-async fn explained(sampler: &mut Sampler, name: &str) -> Result<String, Failure> {
+/// Explains the lock whose name is `name` in hexadecimal, as `rmctl why` does.
+async fn explain(sampler: &mut Sampler, name: &str) -> Result<String, Failure> {
     let bytes = hex::decode(name).ok();
     let key = bytes.and_then(|bytes| ResourceKey::new(&bytes).ok());
-    let key = key.ok_or_else(|| {
-        Failure::new(
-            Exit::PROTOCOL,
-            "the server returned an invalid resource name",
-        )
-    })?;
+    let error = "the server returned an invalid resource name";
+    let key = key.ok_or_else(|| Failure::new(Exit::PROTOCOL, error))?;
 
     let servers = sampler.connections.servers().await?;
     let survey = Survey::of(servers, &Subject::named(&key, None)).await?;

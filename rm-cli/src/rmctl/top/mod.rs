@@ -33,11 +33,10 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let prefix = args.prefix.unwrap_or_default().into_vec();
-    let sampler = Sampler::new(endpoints.to_vec(), output, prefix, args.sort);
+    let mut sampler = Sampler::new(endpoints.to_vec(), output, prefix, args.sort);
     if !args.once && !output.is_json() {
         return live(sampler, args.interval).await;
     }
-    let mut sampler = sampler;
     // Rates need two samples.
     sampler.sample().await?;
     tokio::time::sleep(args.interval).await;
@@ -53,7 +52,7 @@ async fn live(sampler: Sampler, interval: Duration) -> Result<Exit, Failure> {
 
     if !stdin().is_terminal() || !stdout().is_terminal() {
         let error = "a live view needs a terminal for input and output";
-        return Err(Failure::new(Exit::USAGE, error).hint(
+        return Err(Failure::usage(error).hint(
             "use 'rmctl top --once' for a snapshot, or 'rmctl --json top' for \
              machine-readable output",
         ));
@@ -64,7 +63,7 @@ async fn live(sampler: Sampler, interval: Duration) -> Result<Exit, Failure> {
 #[cfg(not(feature = "top"))]
 async fn live(_sampler: Sampler, _interval: Duration) -> Result<Exit, Failure> {
     let error = "this rmctl was built without the live view (feature `top`)";
-    Err(Failure::new(Exit::USAGE, error).hint("'rmctl top --once' prints a snapshot"))
+    Err(Failure::usage(error).hint("'rmctl top --once' prints a snapshot"))
 }
 
 /// Formats a snapshot as text tables.
@@ -92,9 +91,8 @@ fn describe(line: &TopLine) -> String {
 
 /// Formats a table, unless it has no rows.
 fn table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Option<String> {
-    let header = header.iter().map(|&cell| cell.into()).collect();
-    let rows = Vec::from_iter(std::iter::once(header).chain(rows));
-    (rows.len() > 1).then(|| output::table(&rows))
+    let rows = Vec::from_iter(rows);
+    (!rows.is_empty()).then(|| output::table_with_header(header, rows))
 }
 
 /// Counts the contended locks that the table omits.

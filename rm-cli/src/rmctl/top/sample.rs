@@ -23,7 +23,7 @@ use crate::remote::servers::Scope;
 use crate::remote::servers::reconnect::Reconnecting;
 use crate::report::contended::{CONTENDED_MAX, Contention};
 use crate::report::long_wait::TopWaitLine;
-use crate::report::status::node_state;
+use crate::report::status::{counter, node_state};
 
 /// The output of `top`.
 #[derive(Clone, Debug, Default, JsonSchema, Serialize)]
@@ -205,14 +205,12 @@ impl Sampler {
         }
         line.waits
             .sort_by_key(|wait| std::cmp::Reverse(wait.waited_ms));
-        line.servers = statuses
-            .iter()
-            .map(|status| {
-                let was = before.as_ref().and_then(|b| b.moves.get(&status.name));
-                let is = next.moves.get(&status.name).copied().unwrap_or(0);
-                ServerLine::new(status, rates.of(was.copied(), is))
-            })
-            .collect();
+        for status in statuses {
+            let was = before.as_ref().and_then(|b| b.moves.get(&status.name));
+            let is = next.moves.get(&status.name).copied().unwrap_or(0);
+            let moves_per_s = rates.of(was.copied(), is);
+            line.servers.push(ServerLine::new(status, moves_per_s));
+        }
         *previous = Some(next);
         line
     }
@@ -231,17 +229,12 @@ impl TopLine {
     pub(super) fn sort(&mut self, sort: Sort) {
         // Sort by rate, then by total count, both descending.
         let by = |a: (f64, u64), b: (f64, u64)| b.0.total_cmp(&a.0).then(b.1.cmp(&a.1));
+        let moves = |lock: &HotLine| {
+            let total = lock.grants.saturating_add(lock.recalls);
+            (lock.grants_per_s + lock.recalls_per_s, total)
+        };
         self.locks.sort_by(|a, b| match sort {
-            Sort::Moves => by(
-                (
-                    a.grants_per_s + a.recalls_per_s,
-                    a.grants.saturating_add(a.recalls),
-                ),
-                (
-                    b.grants_per_s + b.recalls_per_s,
-                    b.grants.saturating_add(b.recalls),
-                ),
-            ),
+            Sort::Moves => by(moves(a), moves(b)),
             Sort::Recalls => by((a.recalls_per_s, a.recalls), (b.recalls_per_s, b.recalls)),
             Sort::Name => a.name.cmp(&b.name),
         });
@@ -285,20 +278,14 @@ impl HotLine {
 
 impl ServerLine {
     fn new(status: &StatusView, moves_per_s: f64) -> Self {
-        let counter = |name: &str| {
-            let mut counters = status.counters.iter();
-            counters
-                .find(|(of, _)| of == name)
-                .map_or(0, |(_, count)| *count)
-        };
-        let cached = counter("cached_acquires");
-        let all = cached.saturating_add(counter("asked_acquires"));
+        let cached = counter(status, "cached_acquires");
+        let all = cached.saturating_add(counter(status, "asked_acquires"));
         Self {
             node: status.name.clone(),
             standing: node_state(status.standing),
             sessions: status.sessions,
             resources: status.resources,
-            waiting: counter("waiting"),
+            waiting: counter(status, "waiting"),
             moves_per_s,
             hit_percent: cached.saturating_mul(100).checked_div(all),
         }

@@ -221,11 +221,8 @@ impl Screen {
             0 => 0,
             length => (length / usize::from(frame.area().width.max(1)) + 2).min(DOUBT_ROWS_MAX),
         };
-        let notes = Vec::from_iter(
-            more_contended(&self.line)
-                .into_iter()
-                .chain([AGENTS_NOTE.into()]),
-        );
+        let mut notes = Vec::from_iter(more_contended(&self.line));
+        notes.push(AGENTS_NOTE.into());
         let [head, warning, body, foot] = Layout::vertical([
             Constraint::Length(1),
             Constraint::Length(doubt_rows as u16),
@@ -269,15 +266,11 @@ impl Screen {
             text.push_str("  PAUSED");
         }
         if !self.filter.is_empty() || self.is_typing {
-            text.push_str("  /");
-            text.push_str(&self.filter);
-            if self.is_typing {
-                text.push('_');
-            }
+            let cursor = if self.is_typing { "_" } else { "" };
+            text += &format!("  /{}{cursor}", self.filter);
         }
         if !self.trouble.is_empty() {
-            text.push_str("  ");
-            text.push_str(&self.trouble);
+            text += &format!("  {}", self.trouble);
         }
         text
     }
@@ -331,11 +324,8 @@ impl Screen {
             cells[0] = keep_end(&cells[0], name_width);
             Row::new(cells)
         });
-        let table = Table::new(rows, widths);
-        let table = mark(
-            table.header(header(&CONTENDED)),
-            self.focus() == Pane::Contended,
-        );
+        let table = Table::new(rows, widths).header(header(&CONTENDED));
+        let table = mark(table, self.focus() == Pane::Contended);
         frame.render_stateful_widget(table, list, &mut self.contended);
     }
 

@@ -11,7 +11,7 @@ use rm_node::objects::{CommitError, Hold};
 use rm_txn::is_writer;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
 use crate::remote::connect::connect_as;
 use crate::remote::wait_limit::CommandWait;
 use crate::rmctl::lock::environment::{CallHolds, NamedTokens, innermost_locks, innermost_type};
@@ -49,17 +49,16 @@ impl InheritedFences {
         manual.retain(|lock| manual_type.is_some() && !held.contains(lock));
         if held.is_empty() && manual.is_empty() {
             let error = "no fencing token: neither RM_HOLDS nor RM_LOCK and RM_FENCE are set";
-            return Err(Failure::new(Exit::USAGE, error).hint(
+            return Err(Failure::usage(error).hint(
                 "run the command under a lock, as in 'rmctl lock NAME -- rmctl txn put ..'; \
                  a lock with --file or --mode nl has no token",
             ));
         }
         let mut fences = Self::default();
         for call in &calls {
-            let service = if call.endpoints.is_empty() {
-                endpoints
-            } else {
-                &call.endpoints
+            let service = match &call.endpoints[..] {
+                [] => endpoints,
+                recorded => recorded,
             };
             let issuer = fences.issuer(service).await?;
             let hold = |(name, token): &(_, _)| Hold::new(call.type_id, name, *token);
@@ -138,13 +137,9 @@ pub(crate) fn locks_of_environment() -> Result<NamedTokens, Failure> {
         Some(call) => call.locks,
         None => innermost_locks()?,
     };
-    Some(locks)
-        .filter(|locks| !locks.is_empty())
-        .ok_or_else(|| {
-            Failure::new(
-                Exit::USAGE,
-                "the environment does not list an operation's entities",
-            )
-            .hint("run the command under 'rmctl op run'")
-        })
+    if locks.is_empty() {
+        let error = "the environment does not list an operation's entities";
+        return Err(Failure::usage(error).hint("run the command under 'rmctl op run'"));
+    }
+    Ok(locks)
 }

@@ -15,7 +15,7 @@ use super::object_admin;
 use crate::args::GetArgs;
 use crate::io::escape::escape;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, duration, escape_text, hex, readable, table};
+use crate::io::output::{Listing, Output, duration, escape_text, hex, readable};
 use crate::remote::wait_limit::CommandWait;
 
 /// The line that `--raw --escaped` prints for an absent object. No actual value has this encoding.
@@ -66,26 +66,23 @@ pub(super) async fn run(
     let seen = limit
         .retry(|| read(&admin, &objects, limit.for_request()))
         .await?;
-    let lines = seen.iter().map(ObjectLine::from);
     if args.raw {
         let bytes = raw_values(&seen, args.escaped)?;
         let mut out = io::stdout().lock();
         let written = out.write_all(&bytes).and_then(|()| out.flush());
         written.map_err(|error| Failure::system("cannot write to standard output", &error))?;
-    } else if output.is_json() {
-        for line in lines {
-            output::line(&output::json(&line))?;
-        }
     } else {
-        let mut rows = vec![["OBJECT", "VERSION", "VALUE"].map(String::from).to_vec()];
-        rows.extend(lines.map(|line| {
-            let value = line.value.unwrap_or_else(|| "(does not exist)".into());
-            vec![line.name, line.version.to_string(), value]
-        }));
-        output::line(&table(&rows))?;
+        let mut listing = Listing::new(output, &["OBJECT", "VERSION", "VALUE"]);
+        for object in &seen {
+            listing.add(ObjectLine::from(object), |line| {
+                let value = line.value.unwrap_or_else(|| "(does not exist)".into());
+                vec![line.name, line.version.to_string(), value]
+            })?;
+        }
+        listing.finish(None)?;
     }
     let all_exist = seen.iter().all(|seen| seen.version > 0);
-    Ok(if all_exist { Exit::OK } else { Exit::NOT_DONE })
+    Ok(Exit::NOT_DONE.unless(all_exist))
 }
 
 /// Makes one attempt to read the objects, which takes at most `wait`.
@@ -111,7 +108,7 @@ fn not_read(error: CommitError) -> Failure {
         return failure;
     }
     let error = format!("cannot read the objects now: {}", failure.error);
-    Failure::new(Exit::UNAVAILABLE, error)
+    Failure::unavailable(error)
         .hint("try again later; 'rmctl txn ls' shows the transactions that may block them")
 }
 
@@ -130,7 +127,7 @@ fn raw_values(objects: &[Seen], is_escaped: bool) -> Result<Vec<u8>, Failure> {
             let error = format!(
                 "the value of {name} contains a newline, which is the separator between values"
             );
-            return Err(Failure::new(Exit::USAGE, error).hint("add --escaped, or use --json"));
+            return Err(Failure::usage(error).hint("add --escaped, or use --json"));
         } else {
             bytes.extend_from_slice(value.unwrap_or_default());
         }

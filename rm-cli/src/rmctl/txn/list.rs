@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, duration, escape_text, readable, table};
+use crate::io::output::{Listing, Output, duration, escape_text, join, readable};
 
 /// The state of a transaction on one server.
 #[derive(JsonSchema, Serialize)]
@@ -40,18 +40,15 @@ pub(super) fn print(
     of: Option<TransactionId>,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let mut rows = vec![
-        [
-            "TRANSACTION",
-            "SERVER",
-            "STATE",
-            "AGE",
-            "WAITS FOR",
-            "LABEL",
-        ]
-        .map(String::from)
-        .to_vec(),
+    let header = &[
+        "TRANSACTION",
+        "SERVER",
+        "STATE",
+        "AGE",
+        "WAITS FOR",
+        "LABEL",
     ];
+    let mut listing = Listing::new(output, header);
     // A refusal takes precedence over other errors in the exit code, because retrying does not
     // help.
     let mut exit = Exit::OK;
@@ -60,37 +57,29 @@ pub(super) fn print(
             Ok(list) => list,
             Err(ListingError::Refused { error, text }) => {
                 exit = Failure::from(error.clone()).exit;
-                output.notice("rmctl", &format!("{node}: {text}"));
+                output.notice(&format!("{node}: {text}"));
                 continue;
             }
             Err(ListingError::NoAnswer) => {
                 if exit == Exit::OK {
                     exit = Exit::UNAVAILABLE;
                 }
-                output.notice("rmctl", &format!("{node} does not answer"));
+                output.notice(&format!("{node} does not answer"));
                 continue;
             }
         };
         for entry in &list.entries {
             let line = line_of(node, entry);
-            if of.is_some_and(|of| line.id != of.to_string()) {
-                continue;
+            if of.is_none_or(|of| line.id == of.to_string()) {
+                listing.add(line, row_of)?;
             }
-            if output.is_json() {
-                output::line(&output::json(&line))?;
-                continue;
-            }
-            rows.push(row_of(line));
         }
         if list.omitted > 0 {
-            output.notice("rmctl", &format!("{node}: and {} more", list.omitted));
+            output.notice(&format!("{node}: and {} more", list.omitted));
         }
     }
-    if !output.is_json() && rows.len() > 1 {
-        output::line(&table(&rows))?;
-    } else if !output.is_json() && of.is_none() && exit == Exit::OK {
-        output.notice("rmctl", "no transaction is in flight");
-    }
+    let is_complete = of.is_none() && exit == Exit::OK;
+    listing.finish(is_complete.then_some("no transaction is in flight"))?;
     Ok(exit)
 }
 
@@ -119,15 +108,13 @@ pub(super) fn entries_of(
     answers: &PendingByServer,
     id: TransactionId,
 ) -> Vec<(String, PendingTransaction)> {
-    let lists = answers
-        .iter()
-        .filter_map(|(node, list)| Some((node, list.as_ref().ok()?)));
-    let entries =
-        lists.flat_map(|(node, list)| list.entries.iter().map(move |entry| (node, entry)));
-    let entries = entries.filter(|(_, entry)| entry.id == Some(id));
-    entries
-        .map(|(node, entry)| (node.clone(), entry.clone()))
-        .collect()
+    let mut found = Vec::new();
+    for (node, list) in answers {
+        let entries = list.iter().flat_map(|list| &list.entries);
+        let entries = entries.filter(|entry| entry.id == Some(id));
+        found.extend(entries.map(|entry| (node.clone(), entry.clone())));
+    }
+    found
 }
 
 /// Returns the table row for a transaction.
@@ -135,20 +122,14 @@ fn row_of(line: TransactionLine) -> Vec<String> {
     let behind = line.behind.map(|behind| format!("transaction {behind}"));
     // A prepared participant waits for the coordinator.
     let decides = (line.state == "prepared").then_some(line.coordinator);
-    let waits_for = line
-        .waits_for
-        .into_iter()
-        .chain(decides)
-        .chain(behind)
-        .collect::<Vec<_>>()
-        .join(", ");
+    let waits_for = line.waits_for.into_iter().chain(decides).chain(behind);
     let age = duration(std::time::Duration::from_millis(line.age_ms));
     vec![
         line.id,
         escape_text(&line.node),
         line.state.into(),
         age,
-        escape_text(&waits_for),
+        escape_text(&join(waits_for, ", ")),
         escape_text(&line.label),
     ]
 }

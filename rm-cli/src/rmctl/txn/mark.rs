@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::fences::{InheritedFences, lock_client};
 use crate::args::{MarkArgs, MarkCommand, describe_type};
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, escape_text, hex, readable, table};
+use crate::io::output::{Listing, Output, escape_text, hex, readable};
 use crate::remote::servers::past_agent;
 
 /// The highest fencing token that an object server has seen for a lock.
@@ -103,16 +103,12 @@ impl MarkRun {
             self.exit = failure.exit;
         }
         let error = format!("{node}: {}", failure.error);
-        self.output.fail("rmctl", &Failure { error, ..failure });
+        self.output.fail(&Failure { error, ..failure });
         None
     }
 
     async fn list(&mut self, nodes: &BTreeSet<String>) -> Result<(), Failure> {
-        let mut rows = vec![
-            ["SERVER", "TYPE", "TOKEN", "LOCK"]
-                .map(String::from)
-                .to_vec(),
-        ];
+        let mut listing = Listing::new(self.output, &["SERVER", "TYPE", "TOKEN", "LOCK"]);
         for node in nodes {
             let marks = self.client.marks(node).await;
             for mark in self.check(node, marks).unwrap_or_default() {
@@ -124,24 +120,13 @@ impl MarkRun {
                     fence: mark.token,
                     fence_text: mark.token.to_string(),
                 };
-                if self.output.is_json() {
-                    output::line(&output::json(&line))?;
-                } else {
-                    rows.push(vec![
-                        escape_text(node),
-                        line.type_name,
-                        line.fence_text,
-                        line.name,
-                    ]);
-                }
+                let node = escape_text(node);
+                listing.add(line, |line| {
+                    vec![node, line.type_name, line.fence_text, line.name]
+                })?;
             }
         }
-        if rows.len() > 1 {
-            output::line(&table(&rows))?;
-        } else if !self.output.is_json() && self.exit == Exit::OK {
-            self.output.notice("rmctl", "there are no fencing marks");
-        }
-        Ok(())
+        listing.finish((self.exit == Exit::OK).then_some("there are no fencing marks"))
     }
 
     async fn reset(&mut self, node: &str, type_id: TypeId, name: &[u8], reason: &str) {
@@ -159,6 +144,6 @@ impl MarkRun {
             Ok(None) => format!("found no fencing mark for {lock}"),
             Err(_) => format!("reset the fencing mark of {lock}"),
         };
-        self.output.notice("rmctl", &format!("{node}: {text}"));
+        self.output.notice(&format!("{node}: {text}"));
     }
 }

@@ -16,7 +16,7 @@ use std::str::FromStr;
 use rm_node::objects::Object;
 
 use crate::io::escape::unescape;
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
 use crate::io::output::{escape_text, excerpt, readable};
 
 /// The syntax of keys and values in arguments.
@@ -138,10 +138,8 @@ impl ArgumentSyntax {
 
     fn object_in(self, argument: &OsStr, name: &[u8]) -> Result<Object, Failure> {
         let usage = || invalid(argument, "expected NODE:KEY, such as n1:accounts/ann");
-        let colon = name
-            .iter()
-            .position(|byte| *byte == b':')
-            .ok_or_else(usage)?;
+        let colon = name.iter().position(|byte| *byte == b':');
+        let colon = colon.ok_or_else(usage)?;
         let node = String::from_utf8(self.decode(argument, &name[..colon])?);
         let node = node.map_err(|_| invalid(argument, "a server's name must be UTF-8"))?;
         let key = self.decode(argument, &name[colon + 1..])?;
@@ -187,5 +185,5 @@ pub(super) fn display(object: &Object) -> String {
 fn invalid(argument: &OsStr, why: impl Display) -> Failure {
     let shown = excerpt(&argument.to_string_lossy());
     let error = format!("invalid argument '{shown}': {why}");
-    Failure::new(Exit::USAGE, error).hint("see --help")
+    Failure::usage(error).hint("see --help")
 }

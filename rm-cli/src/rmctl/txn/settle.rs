@@ -25,8 +25,7 @@ pub(super) async fn run(
     }
     let action = if let Some(gone) = &args.gone {
         if !args.force {
-            return Err(Failure::new(
-                Exit::USAGE,
+            return Err(Failure::usage(
                 "--gone needs --force, because that server's unapplied changes will never be applied",
             ));
         }
@@ -64,7 +63,7 @@ pub(super) async fn run(
     if settled.is_empty() {
         return nothing_to_settle(pending, output);
     }
-    output.notice("rmctl", &format!("{} {what}", settled.join(", ")));
+    output.notice(&format!("{} {what}", settled.join(", ")));
     Ok(Exit::OK)
 }
 
@@ -98,19 +97,19 @@ fn nothing_to_settle(pending: PendingByServer, output: Output) -> Result<Exit, F
             Ok(list) => {
                 let (node, count) = (escape_text(&node), list.omitted);
                 let error = format!("'{node}' has {count} more transactions than it can list");
-                return Err(Failure::new(Exit::UNAVAILABLE, error)
+                return Err(Failure::unavailable(error)
                     .hint("settle those that 'rmctl txn ls' shows, then try again"));
             }
             Err(ListingError::Refused { error, .. }) => return Err(error.into()),
             Err(ListingError::NoAnswer) => {
                 let error = "no reachable server is waiting for the transaction's outcome";
                 let hint = format!("try again when '{}' answers", escape_text(&node));
-                return Err(Failure::new(Exit::UNAVAILABLE, error).hint(hint));
+                return Err(Failure::unavailable(error).hint(hint));
             }
         }
     }
     let text = "no server is waiting for the transaction's outcome: there is nothing to settle";
-    output.notice("rmctl", text);
+    output.notice(text);
     Ok(Exit::OK)
 }
 

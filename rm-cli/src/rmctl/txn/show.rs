@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::list;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, escape_text};
+use crate::io::output::{Output, escape_text, join};
 
 /// The outcome of a transaction.
 #[derive(JsonSchema, Serialize)]
@@ -50,40 +50,30 @@ pub(super) async fn run(
 }
 
 fn outcome_line(id: TransactionId, outcome: &TransactionOutcome) -> (FateLine, String) {
-    let (word, version, text) = match outcome {
-        TransactionOutcome::Committed(version) => (
-            "committed",
-            Some(*version),
-            format!("committed: version {version}"),
-        ),
-        TransactionOutcome::Running => ("running", None, "in flight".into()),
+    let (mut version, mut silent) = (None, Vec::new());
+    let (fate, text) = match outcome {
+        TransactionOutcome::Committed(committed) => {
+            version = Some(*committed);
+            ("committed", format!("committed: version {committed}"))
+        }
+        TransactionOutcome::Running => ("running", "in flight".into()),
         TransactionOutcome::NotDone => (
             "not done",
-            None,
             "not committed: the transaction changed nothing".into(),
         ),
-        TransactionOutcome::Unknown { silent } => {
-            let silent = silent
-                .iter()
-                .map(|node| escape_text(node))
-                .collect::<Vec<_>>()
-                .join(", ");
-            (
-                "unknown",
-                None,
-                format!("outcome not known: try again when these servers respond: {silent}"),
-            )
+        TransactionOutcome::Unknown { silent: servers } => {
+            silent.clone_from(servers);
+            let servers = join(servers.iter().map(|node| escape_text(node)), ", ");
+            let text =
+                format!("outcome not known: try again when these servers respond: {servers}");
+            ("unknown", text)
         }
-        _ => ("unknown", None, "not known".into()),
+        _ => ("unknown", "not known".into()),
     };
-    let silent = match outcome {
-        TransactionOutcome::Unknown { silent } => silent.clone(),
-        _ => Vec::new(),
-    };
-    let id = id.to_string();
+
     let line = FateLine {
-        id,
-        fate: word,
+        id: id.to_string(),
+        fate,
         version,
         silent,
     };

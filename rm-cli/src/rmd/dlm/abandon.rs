@@ -35,7 +35,7 @@ pub(crate) fn exit(on_lost: &LossPolicy, output: Output) -> ! {
     );
     let hint = "reset this host now if it has active shared volumes; \
                 before the next stop, deactivate them and stop their lockspaces";
-    output.fail("rmd", &failure.hint(hint));
+    output.fail(&failure.hint(hint));
     // Wait for the command, because systemd kills it as soon as the agent exits.
     if let Some(mut command) = command {
         let started = Instant::now();

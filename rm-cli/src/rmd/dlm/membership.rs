@@ -115,10 +115,8 @@ impl LockspaceMembership {
             };
             let mut spaces = spaces.lock().unpoisoned();
             // The host may have joined the lockspace again.
-            if spaces
-                .get(&name)
-                .is_some_and(|shown| !is_valid(&shown.space))
-            {
+            let shown = spaces.get(&name);
+            if shown.is_some_and(|shown| !is_valid(&shown.space)) {
                 spaces.remove(&name);
                 remove(&files, &name);
             }

@@ -45,17 +45,13 @@ pub(crate) async fn serve(shared: Arc<DlmContext>, socket: PacketSocket) -> io::
         let (request, group) = match socket.receive(&mut room).await? {
             [] => return Ok(()),
             packet => match Extension::decode(packet) {
-                Some(Extension::OpenGroup(packet::OpenGroup {
-                    version,
-                    group,
-                    name,
-                })) => {
+                Some(Extension::OpenGroup(call)) => {
                     let open = packet::Open {
-                        version,
+                        version: call.version,
                         how: 0,
-                        name,
+                        name: call.name,
                     };
-                    (Some(Request::Open(open)), Some(group))
+                    (Some(Request::Open(open)), Some(call.group))
                 }
                 _ => (Request::decode(packet), None),
             },
@@ -64,9 +60,8 @@ pub(crate) async fn serve(shared: Arc<DlmContext>, socket: PacketSocket) -> io::
             Some(Request::Open(open)) if open.version == packet::VERSION => {
                 match enter(&shared, &open).await {
                     Ok(space) => {
-                        return Program::new(shared, space, process, group)
-                            .run(socket)
-                            .await;
+                        let program = Program::new(shared, space, process, group);
+                        return program.run(socket).await;
                     }
                     Err(code) => answer(Err(code)),
                 }
@@ -183,7 +178,7 @@ impl Program {
     async fn run(self, calls: PacketSocket) -> io::Result<()> {
         let (send, attached) = oneshot::channel();
         let waiting = self.shared.wait_for_notices(self.process, send);
-        calls.send(&answer(Ok(waiting.number())).encode()).await?;
+        calls.send(&answer(Ok(waiting.number)).encode()).await?;
         // This cannot fail, because the process list is still empty.
         let _ = self.processes.add(self.process, None);
         let lost = lost::watch_program(&self.shared, &self.space, &self.session, &self.processes);
@@ -229,7 +224,7 @@ impl Program {
                     .and_then(|()| self.lock(&call)),
                 Some(Request::Unlock(call)) => self.unlock(&call),
                 Some(Request::Purge(call)) => self.purge(call),
-                Some(Request::Deadlock(lock)) => self.end_deadlock(lock),
+                Some(Request::Deadlock(lock)) => self.end(lock, Unlock::end_deadlock()),
                 Some(Request::Leave(call)) => return Ok(Some(call)),
                 Some(Request::Open(_) | Request::Attach(_) | Request::List(_)) | None => {
                     calls.send(&answer(Err(Code::Invalid)).encode()).await?;
@@ -313,10 +308,6 @@ impl Program {
             None => unlock,
         };
         self.end(call.lock, unlock)
-    }
-
-    fn end_deadlock(&self, lock: u32) -> Result<u64, Code> {
-        self.end(lock, Unlock::end_deadlock())
     }
 
     fn end(&self, lock: u32, unlock: Unlock) -> Result<u64, Code> {

@@ -250,13 +250,7 @@ impl DlmContext {
 /// this value is dropped.
 pub(crate) struct Expected {
     shared: Arc<DlmContext>,
-    number: u64,
-}
-
-impl Expected {
-    pub(crate) const fn number(&self) -> u64 {
-        self.number
-    }
+    pub(crate) number: u64,
 }
 
 impl Drop for Expected {

@@ -20,13 +20,7 @@ use hyper::header::{
 };
 use hyper::{Method, StatusCode};
 
-/// The reason that a request was refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct HttpRefusal {
-    pub(super) status: StatusCode,
-    pub(super) error: &'static str,
-    pub(super) hint: &'static str,
-}
+use super::reply::{HttpReply, invalid};
 
 /// Security headers for every response. The status page cannot load content from other origins, and
 /// other origins cannot load content from this server.
@@ -57,40 +51,32 @@ pub(super) fn check(
     headers: &HeaderMap,
     local: SocketAddr,
     peer: SocketAddr,
-) -> Result<(), HttpRefusal> {
+) -> Result<(), HttpReply> {
     let is_reading = matches!(*method, Method::GET | Method::HEAD);
     if !is_reading && !is_here(peer.ip()) {
-        return Err(HttpRefusal {
-            status: StatusCode::FORBIDDEN,
-            error: "changes are accepted only from this machine",
-            hint: "send the request from the machine on which rmd runs",
-        });
+        let error = "changes are accepted only from this machine";
+        let hint = "send the request from the machine on which rmd runs";
+        return Err(HttpReply::refuse(StatusCode::FORBIDDEN, error, hint));
     }
     let mut hosts = headers.get_all(HOST).iter();
-    let (host, more) = (hosts.next(), hosts.next());
-    let Some(host) = host
-        .filter(|_| more.is_none())
-        .and_then(|host| host.to_str().ok())
-    else {
-        return Err(HttpRefusal {
-            status: StatusCode::BAD_REQUEST,
-            error: "the request must have exactly one Host header",
-            hint: "set the Host header to the address that you connect to",
-        });
+    let (Some(Ok(host)), None) = (hosts.next().map(HeaderValue::to_str), hosts.next()) else {
+        let error = "the request must have exactly one Host header";
+        let hint = "set the Host header to the address that you connect to";
+        return Err(invalid(error, hint));
     };
     if (is_here(local.ip()) || !is_reading) && !is_loopback_host(host) {
-        return Err(HttpRefusal {
-            status: StatusCode::MISDIRECTED_REQUEST,
-            error: "the Host header is not a loopback name or address",
-            hint: "use http://127.0.0.1, http://[::1] or http://localhost, with the port",
-        });
+        let error = "the Host header is not a loopback name or address";
+        let hint = "use http://127.0.0.1, http://[::1] or http://localhost, with the port";
+        return Err(HttpReply::refuse(
+            StatusCode::MISDIRECTED_REQUEST,
+            error,
+            hint,
+        ));
     }
     if !is_reading && !is_own_origin(headers, host) {
-        return Err(HttpRefusal {
-            status: StatusCode::FORBIDDEN,
-            error: "cross-origin requests are not allowed",
-            hint: "send the request with a tool such as curl, without an Origin header",
-        });
+        let error = "cross-origin requests are not allowed";
+        let hint = "send the request with a tool such as curl, without an Origin header";
+        return Err(HttpReply::refuse(StatusCode::FORBIDDEN, error, hint));
     }
     Ok(())
 }
@@ -110,31 +96,22 @@ fn is_loopback_host(host: &str) -> bool {
         }
         _ => host,
     };
-    let number = name
+    let bracketed = name
         .strip_prefix('[')
-        .and_then(|name| name.strip_suffix(']'));
-    match number {
-        Some(six) => six
-            .parse::<std::net::Ipv6Addr>()
-            .is_ok_and(|ip| is_here(ip.into())),
-        None => {
-            let is_number = name.parse::<std::net::Ipv4Addr>();
-            is_number.map_or(name.eq_ignore_ascii_case("localhost"), |ip| {
-                is_here(ip.into())
-            })
-        }
-    }
+        .and_then(|rest| rest.strip_suffix(']'));
+    let ip = match bracketed {
+        Some(digits) => digits.parse().map(IpAddr::V6),
+        None => name.parse().map(IpAddr::V4),
+    };
+    ip.is_ok_and(is_here) || name.eq_ignore_ascii_case("localhost")
 }
 
 /// Returns `true` if the request comes from this server's own page or not from a page at all.
 fn is_own_origin(headers: &HeaderMap, host: &str) -> bool {
     let mut origins = headers.get_all(ORIGIN).iter();
     let is_own = |origin: &HeaderValue| {
-        let origin = origin
-            .to_str()
-            .ok()
-            .and_then(|text| text.strip_prefix("http://"));
-        origin == Some(host)
+        let origin = origin.to_str();
+        origin.is_ok_and(|origin| origin.strip_prefix("http://") == Some(host))
     };
     let site = headers.get("sec-fetch-site");
     let is_elsewhere = site.is_some_and(|site| site != "same-origin" && site != "none");

@@ -1,7 +1,7 @@
 //! Expiry times of the certificate files that this server uses for its own connections and for
 //! etcd.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 #[cfg(feature = "rustls")]
 use rm_node::internal::TlsConfigExt as _;
@@ -44,6 +44,7 @@ impl Certificates {
         let mut found: Vec<Expiry> = Vec::new();
         let configs = self.used.iter().chain(&self.read);
         for view in configs.flat_map(TlsConfig::certificates) {
+            let since_1970 = view.not_after.duration_since(std::time::UNIX_EPOCH);
             let one = Expiry {
                 role: match view.role {
                     CertificateRole::Own => "own",
@@ -52,7 +53,7 @@ impl Certificates {
                     _ => "other",
                 },
                 file: view.file.display().to_string(),
-                at: since_1970(view.not_after),
+                at: since_1970.unwrap_or_default(),
             };
             let is_same = |other: &&mut Expiry| (other.role, &other.file) == (one.role, &one.file);
             match found.iter_mut().find(is_same) {
@@ -73,13 +74,4 @@ impl Certificates {
     pub(super) const fn expiries(&self) -> Vec<Expiry> {
         Vec::new()
     }
-}
-
-#[cfg_attr(
-    not(feature = "rustls"),
-    expect(dead_code, reason = "there are no certificates without TLS")
-)]
-fn since_1970(moment: SystemTime) -> Duration {
-    let since = moment.duration_since(SystemTime::UNIX_EPOCH);
-    since.unwrap_or_default()
 }

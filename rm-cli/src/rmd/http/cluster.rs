@@ -18,9 +18,9 @@ use super::HttpState;
 use super::blockers::{self, Front};
 use super::handlers::{self, run_blocking};
 use super::query::{BadField, QueryFields};
-use super::routes::{Handled, HttpReply};
+use super::reply::{Handled, HttpReply};
 use super::visibility::Visibility;
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
 use crate::io::output::{hex, readable};
 use crate::remote::activity::{Activity, Wanted};
 use crate::remote::contact::without_creditors_view;
@@ -230,12 +230,8 @@ pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> Handle
 fn waits_query(query: Option<&str>) -> Result<(Vec<u8>, u32, usize), BadField> {
     let fields = QueryFields::parse(query, &["prefix", "limit", "holders"])?;
     let limit = fields.number("limit")?.unwrap_or(WAITS);
-    let holders: u32 = fields.number("holders")?.unwrap_or(0);
-    Ok((
-        handlers::prefix(&fields)?,
-        limit.clamp(1, TOP_MAX),
-        holders as usize,
-    ))
+    let holders = fields.number("holders")?.unwrap_or(0) as usize;
+    Ok((handlers::prefix(&fields)?, limit.clamp(1, TOP_MAX), holders))
 }
 
 pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> Handled {
@@ -253,12 +249,10 @@ pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> Han
             };
             let survey = ask(state, observe).await?;
             if let Some(doubt) = survey.doubts.first().filter(|_| !survey.is_held()) {
-                return Err(Failure::new(Exit::UNAVAILABLE, doubt).into());
+                return Err(Failure::unavailable(doubt).into());
             }
-            survey
-                .resources
-                .into_iter()
-                .find_map(|resource| resource.view)
+            let mut resources = survey.resources.into_iter();
+            resources.find_map(|resource| resource.view)
         }
     };
 
@@ -322,16 +316,12 @@ fn split(mut survey: Survey, subject: &Subject) -> (Surveyed, Vec<Graph>) {
 
 impl WhyAnswer {
     fn new(explanation: &Explanation, others: &[Graph], silent: Vec<String>) -> Self {
-        let Explanation {
-            graph,
-            paths,
-            other_limit,
-            ..
-        } = explanation;
+        let Explanation { graph, paths, .. } = explanation;
         let youngest = graph.waits.len().checked_sub(1);
 
         let mut next = Vec::from_iter(others.iter().map(|it| Next::new(it.type_id, &it.key)));
-        next.extend(other_limit.iter().map(|key| Next::new(graph.type_id, key)));
+        let other_limit = explanation.other_limit.iter();
+        next.extend(other_limit.map(|key| Next::new(graph.type_id, key)));
         next.dedup();
         for link in paths.iter().flat_map(|path| &path.links) {
             let name = Next::new(link.wait.type_id, &link.wait.key);

@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 use super::metrics::MetricsInput;
 use super::process::Usage;
 use super::query::{BadField, QueryFields};
-use super::routes::{Handled, HttpReply};
+use super::reply::{Handled, HttpReply, invalid};
 use super::visibility::Visibility;
 use super::{HttpState, cluster, ready};
 use crate::io::exit::Failure;
@@ -112,20 +112,20 @@ async fn ask_members(state: &Arc<HttpState>) -> Result<MembersView, HttpReply> {
 
 pub(super) fn silent() -> HttpReply {
     let error = "the server is not responding";
-    HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, RETRY_HINT)
+    HttpReply::unavailable(error, RETRY_HINT)
 }
 
 /// Returns the response of a member that is outside its cluster.
 pub(super) fn outside() -> HttpReply {
     let error = "the server is not a member of its cluster";
-    HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, "see /readyz")
+    HttpReply::unavailable(error, "see /readyz")
 }
 
 impl From<Failure> for HttpReply {
     /// Returns the response for a query that a server failed to answer.
     fn from(failure: Failure) -> Self {
         let hint = failure.hint.as_deref().unwrap_or(RETRY_HINT);
-        Self::refuse(StatusCode::SERVICE_UNAVAILABLE, &failure.error, hint)
+        Self::unavailable(&failure.error, hint)
     }
 }
 
@@ -139,7 +139,7 @@ impl From<Forbidden> for HttpReply {
 impl From<BadField> for HttpReply {
     fn from(error: BadField) -> Self {
         let hint = "see docs/reference/http.md";
-        Self::refuse(StatusCode::BAD_REQUEST, &error.to_string(), hint)
+        invalid(&error.to_string(), hint)
     }
 }
 
@@ -150,12 +150,8 @@ fn readiness_of(
 ) -> ready::Readiness {
     // Relaxed is enough, because the flag guards no other data.
     let is_stopping = state.is_stopping.load(Ordering::Relaxed);
-    ready::of(
-        members,
-        health,
-        is_stopping,
-        state.node.is_granting_member(),
-    )
+    let is_granting = state.node.is_granting_member();
+    ready::of(members, health, is_stopping, is_granting)
 }
 
 /// Returns the node's health report. A node that is not currently a member does not provide one.
@@ -173,11 +169,7 @@ pub(super) async fn health(state: &Arc<HttpState>) -> HttpReply {
         return HttpReply::text(StatusCode::OK, "alive\n");
     }
     let error = "cannot read the ledgers: an internal mutex is stuck";
-    HttpReply::refuse(
-        StatusCode::SERVICE_UNAVAILABLE,
-        error,
-        "restart the server, and report this as a bug",
-    )
+    HttpReply::unavailable(error, "restart the server, and report this as a bug")
 }
 
 /// Handles `/readyz`. The server is ready if it can currently grant locks.
@@ -236,7 +228,7 @@ pub(super) async fn status(state: &Arc<HttpState>) -> Handled {
         ready: readiness.ready,
         reasons: readiness.reasons,
     };
-    Ok(HttpReply::json(StatusCode::OK, &whole))
+    Ok(HttpReply::found(&whole))
 }
 
 pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> Handled {
@@ -258,7 +250,7 @@ pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> Ha
         silent: page.silent,
         doubts: page.doubts,
     };
-    Ok(HttpReply::json(StatusCode::OK, &list))
+    Ok(HttpReply::found(&list))
 }
 
 /// Returns the first page that has a visible resource, so that the cursor names no hidden one.
@@ -317,22 +309,15 @@ struct ListQuery {
 impl ListQuery {
     fn parse(query: Option<&str>) -> Result<Self, BadField> {
         let fields = QueryFields::parse(query, &["prefix", "after", "limit", "of"])?;
+        let bad_cursor = BadField::Value("after", "is not the 'next' value of an earlier response");
         let after = match fields.bytes("after") {
             [] => None,
-            after => Some(cursor(after).ok_or(BadField::Value {
-                name: "after",
-                what: "is not the 'next' value of an earlier response",
-            })?),
+            after => Some(cursor(after).ok_or(bad_cursor)?),
         };
         let of_all = match fields.bytes("of") {
             b"" | b"server" => false,
             b"cluster" => true,
-            _ => {
-                return Err(BadField::Value {
-                    name: "of",
-                    what: "must be 'server' or 'cluster'",
-                });
-            }
+            _ => return Err(BadField::Value("of", "must be 'server' or 'cluster'")),
         };
         let limit = fields.number("limit")?.unwrap_or(PAGE);
         Ok(Self {
@@ -357,10 +342,8 @@ pub(super) fn prefix(fields: &QueryFields) -> Result<Vec<u8>, BadField> {
     let prefix = fields.bytes("prefix");
     // A prefix cannot be longer than the longest name.
     if prefix.len() > rm_core::id::NAME_BYTES_MAX {
-        return Err(BadField::Value {
-            name: "prefix",
-            what: "is longer than the maximum name length",
-        });
+        let problem = "is longer than the maximum name length";
+        return Err(BadField::Value("prefix", problem));
     }
     Ok(prefix.to_vec())
 }
@@ -376,14 +359,12 @@ fn cursor(text: &[u8]) -> Option<(TypeId, ResourceKey)> {
 
 pub(super) fn show_query(query: Option<&str>) -> Result<(TypeId, ResourceKey), BadField> {
     let fields = QueryFields::parse(query, &["type", "name"])?;
-    let type_id = fields.number("type")?.ok_or(BadField::Value {
-        name: "type",
-        what: "is missing: pass the numeric 'type_id' from /resources",
-    })?;
-    let key = ResourceKey::new(fields.bytes("name")).map_err(|_| BadField::Value {
-        name: "name",
-        what: "must be 1 to 255 bytes long",
-    })?;
+    let missing = "is missing: pass the numeric 'type_id' from /resources";
+    let type_id = fields
+        .number("type")?
+        .ok_or(BadField::Value("type", missing))?;
+    let key = ResourceKey::new(fields.bytes("name"));
+    let key = key.map_err(|_| BadField::Value("name", "must be 1 to 255 bytes long"))?;
     Ok((TypeId(type_id), key))
 }
 
@@ -397,11 +378,7 @@ pub(super) fn log_filter(state: &HttpState) -> Handled {
 pub(super) fn change_log(state: &HttpState, body: &[u8]) -> HttpReply {
     let Ok(filter) = std::str::from_utf8(body) else {
         let error = "the request body is not valid UTF-8";
-        return HttpReply::refuse(
-            StatusCode::BAD_REQUEST,
-            error,
-            "send a log filter such as info",
-        );
+        return invalid(error, "send a log filter such as info");
     };
     let filter = filter.trim();
     let before = state.logs.filter();
@@ -413,7 +390,7 @@ pub(super) fn change_log(state: &HttpState, body: &[u8]) -> HttpReply {
         }
         Err(failure) => {
             let hint = failure.hint.as_deref().unwrap_or_default();
-            HttpReply::refuse(StatusCode::BAD_REQUEST, &failure.error, hint)
+            invalid(&failure.error, hint)
         }
     }
 }

@@ -35,9 +35,15 @@ const BUCKETS: [f64; 14] = [
 pub(crate) struct ServerMetric {
     pub(crate) name: &'static str,
     pub(crate) kind: ServerMetricKind,
-    /// `seconds`, `bytes`, or empty for a dimensionless value.
-    pub(crate) unit: &'static str,
     pub(crate) help: &'static str,
+}
+
+impl ServerMetric {
+    /// Returns the unit, with which the name ends, or `None` for a dimensionless value.
+    fn unit(&self) -> Option<Unit> {
+        let mut units = [Unit::Seconds, Unit::Bytes].into_iter();
+        units.find(|unit| self.name.ends_with(unit.as_str()))
+    }
 }
 
 /// The Prometheus type of a metric.
@@ -48,33 +54,14 @@ pub(crate) enum ServerMetricKind {
     Histogram,
 }
 
-impl ServerMetricKind {
-    /// Returns the name that Prometheus uses for the type.
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Counter => "counter",
-            Self::Gauge => "gauge",
-            Self::Histogram => "histogram",
-        }
-    }
-}
-
-const fn gauge_of(name: &'static str, unit: &'static str, help: &'static str) -> ServerMetric {
-    ServerMetric {
-        name,
-        kind: ServerMetricKind::Gauge,
-        unit,
-        help,
-    }
+const fn gauge_of(name: &'static str, help: &'static str) -> ServerMetric {
+    let kind = ServerMetricKind::Gauge;
+    ServerMetric { name, kind, help }
 }
 
 const fn counter_of(name: &'static str, help: &'static str) -> ServerMetric {
-    ServerMetric {
-        name,
-        kind: ServerMetricKind::Counter,
-        unit: "",
-        help,
-    }
+    let kind = ServerMetricKind::Counter;
+    ServerMetric { name, kind, help }
 }
 
 /// The CPU time. It is rendered here, because the recorder's counters are integers.
@@ -85,7 +72,6 @@ const CPU: ServerMetric = counter_of("process_cpu_seconds_total", "CPU time used
 const WAITS: ServerMetric = ServerMetric {
     name: "rmd_wait_seconds",
     kind: ServerMetricKind::Histogram,
-    unit: "seconds",
     help: "time from a client's request to its grant at this server; immediate grants fall into \
      the lowest bucket",
 };
@@ -94,80 +80,59 @@ const WAITS: ServerMetric = ServerMetric {
 pub(crate) const ALL: [ServerMetric; 46] = [
     gauge_of(
         "rmd_info",
-        "",
         "always 1; the labels are the software version and the server's role",
     ),
     gauge_of(
         "rmd_ready",
-        "",
         "1 if the server is ready to grant locks, as reported by /readyz",
     ),
     gauge_of(
         "rmd_standing",
-        "",
         "1 for the server's current state, 0 for the other states",
     ),
-    gauge_of(
-        "rmd_uptime_seconds",
-        "seconds",
-        "time since the server started",
-    ),
+    gauge_of("rmd_uptime_seconds", "time since the server started"),
     gauge_of(
         "rmd_lease_seconds",
-        "seconds",
         "lease duration: how long an unresponsive client keeps its locks",
     ),
     gauge_of(
         "rmd_grace_seconds",
-        "seconds",
         "remaining grace period, during which unreported locks may still be in use; 0 if all \
          loans are known",
     ),
     gauge_of(
         "rmd_epoch",
-        "",
         "the server's epoch, which increases with each start or view change",
     ),
     gauge_of(
         "rmd_view_epoch",
-        "",
         "epoch of the server's current view; 0 if it has none",
     ),
-    gauge_of("rmd_members", "", "number of members in the current view"),
+    gauge_of("rmd_members", "number of members in the current view"),
     gauge_of(
         "rmd_reports_missing",
-        "",
         "number of members whose reports the server needs before it grants locks",
     ),
     gauge_of(
         "rmd_membership_seconds",
-        "seconds",
         "remaining time for which the server is sure to be allowed to grant locks; absent if \
          unlimited",
     ),
     gauge_of(
         "rmd_coordinator_connected",
-        "",
         "1 if the cluster coordinator is reachable or the server needs none",
     ),
     gauge_of(
         "rmd_coordinator_latency_seconds",
-        "seconds",
         "latency of the last response from the cluster coordinator",
     ),
     gauge_of(
         "rmd_coordinator_warnings",
-        "",
         "number of known problems with the cluster coordinator",
     ),
-    gauge_of(
-        "rmd_sessions",
-        "",
-        "number of sessions with clients and relays",
-    ),
+    gauge_of("rmd_sessions", "number of sessions with clients and relays"),
     gauge_of(
         "rmd_sessions_max",
-        "",
         "maximum number of sessions for one identity, which is half of the server's limit",
     ),
     counter_of("rmd_grants_total", "grants to clients and relays"),
@@ -182,12 +147,10 @@ pub(crate) const ALL: [ServerMetric; 46] = [
     ),
     gauge_of(
         "rmd_certificate_expiry_seconds",
-        "seconds",
         "earliest certificate expiry in a file, as Unix time; the labels are the file and its role",
     ),
     gauge_of(
         "rmd_client_certificate_expires_soon",
-        "",
         "1 if a recent client's certificate expires within 30 days; rmctl doctor names the client",
     ),
     counter_of(
@@ -214,35 +177,23 @@ pub(crate) const ALL: [ServerMetric; 46] = [
         "rmd_views_adopted_total",
         "views that the server has adopted",
     ),
-    gauge_of(
-        "rmd_clock_seconds",
-        "seconds",
-        "the server's wall clock, as Unix time",
-    ),
+    gauge_of("rmd_clock_seconds", "the server's wall clock, as Unix time"),
     gauge_of(
         "rmd_clock_counts_suspend",
-        "",
         "1 if the lease clock keeps running while the machine is suspended",
     ),
     gauge_of(
         "rmd_data_dir_free_bytes",
-        "bytes",
         "free space in the data directory",
     ),
-    gauge_of(
-        "rmd_data_dir_usable",
-        "",
-        "1 if the data directory is writable",
-    ),
+    gauge_of("rmd_data_dir_usable", "1 if the data directory is writable"),
     gauge_of(
         "rmd_objects_suspended",
-        "",
         "1 while the server refuses to use a blank, outdated or foreign object database",
     ),
     counter_of("rmd_http_requests_total", "HTTP responses, by status code"),
     gauge_of(
         "rmd_lock_api_holds",
-        "",
         "number of holds and waiting requests of HTTP callers",
     ),
     counter_of(
@@ -259,43 +210,29 @@ pub(crate) const ALL: [ServerMetric; 46] = [
     ),
     gauge_of(
         "process_start_time_seconds",
-        "seconds",
         "start time of the process, as Unix time",
     ),
     CPU,
     gauge_of(
         "process_resident_memory_bytes",
-        "bytes",
         "resident memory size of the process",
     ),
     gauge_of(
         "process_virtual_memory_bytes",
-        "bytes",
         "virtual memory size of the process",
     ),
-    gauge_of("process_threads", "", "number of threads in the process"),
-    gauge_of("process_open_fds", "", "number of open file descriptors"),
-    gauge_of(
-        "process_max_fds",
-        "",
-        "maximum number of open file descriptors",
-    ),
+    gauge_of("process_threads", "number of threads in the process"),
+    gauge_of("process_open_fds", "number of open file descriptors"),
+    gauge_of("process_max_fds", "maximum number of open file descriptors"),
     gauge_of(
         "rmd_clients_max_fds",
-        "",
         "number of open file descriptors at which new clients are refused",
     ),
 ];
 
 /// A handle to the metrics recorder of this process.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) struct Metrics(PrometheusHandle);
-
-impl std::fmt::Debug for Metrics {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Metrics")
-    }
-}
 
 /// A snapshot of the server's state, from which the metrics are computed.
 #[derive(Debug)]
@@ -366,10 +303,7 @@ fn histogram(metric: &ServerMetric, waits: &Waits) -> String {
     let ServerMetric { name, help, .. } = metric;
     let bounds = Waits::BOUNDS.map(|bound| bound.as_secs_f64().to_string());
     let bounds = bounds.into_iter().chain(["+Inf".into()]);
-    let mut text = format!(
-        "# HELP {name} {help}\n# TYPE {name} {}\n",
-        metric.kind.name()
-    );
+    let mut text = format!("# HELP {name} {help}\n# TYPE {name} histogram\n");
     let mut count = 0;
     for (bound, more) in bounds.zip(waits.counts()) {
         count += more;
@@ -381,11 +315,7 @@ fn histogram(metric: &ServerMetric, waits: &Waits) -> String {
 
 fn describe() {
     for metric in ALL {
-        let unit = match metric.unit {
-            "seconds" => Unit::Seconds,
-            "bytes" => Unit::Bytes,
-            _ => Unit::Count,
-        };
+        let unit = metric.unit().unwrap_or(Unit::Count);
         match metric.kind {
             ServerMetricKind::Counter => describe_counter!(metric.name, unit, metric.help),
             ServerMetricKind::Gauge => describe_gauge!(metric.name, unit, metric.help),
@@ -521,6 +451,17 @@ mod tests {
 
     use super::*;
 
+    impl ServerMetricKind {
+        /// Returns the name that Prometheus uses for the type.
+        const fn name(self) -> &'static str {
+            match self {
+                Self::Counter => "counter",
+                Self::Gauge => "gauge",
+                Self::Histogram => "histogram",
+            }
+        }
+    }
+
     fn inspect() -> MetricsInput {
         let status = StatusView {
             software: "1.2.3".into(),
@@ -618,7 +559,9 @@ mod tests {
                 "{}",
                 metric.name
             );
-            let has_unit = metric.unit.is_empty() || metric.name.ends_with(metric.unit);
+            let has_unit = metric
+                .unit()
+                .is_none_or(|unit| metric.name.ends_with(unit.as_str()));
             assert!(has_unit, "{}", metric.name);
         }
     }

@@ -5,6 +5,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `routes` | Dispatch from paths to handlers |
+//! | `reply` | Replies, including error responses |
 //! | `callers` | The connection limit per IP address |
 //! | `access` | Access control, including defenses against untrusted pages in a local browser |
 //! | `query` | Decoding of query strings to bytes |
@@ -64,6 +65,7 @@ pub(crate) mod metrics;
 mod process;
 mod query;
 mod ready;
+mod reply;
 mod request_body;
 mod routes;
 mod visibility;
@@ -227,10 +229,8 @@ async fn accept(
     loop {
         let accepted = async {
             let room = Arc::clone(&room).acquire_owned().await;
-            (
-                room.expect("the semaphore is never closed"),
-                listener.accept().await,
-            )
+            let room = room.expect("the semaphore is never closed");
+            (room, listener.accept().await)
         };
         let (room, accepted) = tokio::select! {
             accepted = accepted => accepted,
@@ -241,15 +241,9 @@ async fn accept(
                 let Some(caller) = Callers::admit(&callers, peer.ip()) else {
                     continue;
                 };
-                let state = Arc::clone(&state);
-                task::spawn(converse(
-                    stream,
-                    site,
-                    peer,
-                    state,
-                    (room, caller),
-                    stopping.clone(),
-                ));
+                let (state, permits) = (Arc::clone(&state), (room, caller));
+                let connection = converse(stream, site, peer, state, permits, stopping.clone());
+                task::spawn(connection);
             }
             Err(error) => {
                 tracing::debug!(target: LOG_TARGET, %error, "cannot accept an HTTP connection");
@@ -272,12 +266,7 @@ async fn converse(
         let state = Arc::clone(&state);
         async move { Ok::<_, Infallible>(routes::answer(&state, site, peer, request).await) }
     });
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIME)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .max_headers(HEADERS_MAX);
-    let connection = http.serve_connection(TokioIo::new(stream), service);
+    let connection = connection_builder(HEAD_TIME).serve_connection(TokioIo::new(stream), service);
     tokio::pin!(connection);
     tokio::select! {
         ended = connection.as_mut() => {
@@ -291,4 +280,14 @@ async fn converse(
     }
     connection.as_mut().graceful_shutdown();
     let _ = tokio::time::timeout(LINGER, connection).await;
+}
+
+/// Configures HTTP connections on which a request head must arrive within `head_time`.
+fn connection_builder(head_time: Duration) -> http1::Builder {
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new())
+        .header_read_timeout(head_time)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .max_headers(HEADERS_MAX);
+    http
 }

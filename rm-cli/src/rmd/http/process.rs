@@ -23,10 +23,8 @@ pub(super) struct Usage {
 
 /// The approximate start time of the process. It is recorded on first access, which happens during
 /// startup.
-static STARTED: LazyLock<Duration> = LazyLock::new(|| {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    now.unwrap_or_default()
-});
+static STARTED: LazyLock<Duration> =
+    LazyLock::new(|| SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
 
 impl Usage {
     /// Records the start time of the process.

@@ -14,11 +14,8 @@ pub(super) enum BadField {
     Unknown { name: String, known: String },
     #[error("the field '{0}' appears more than once")]
     Twice(String),
-    #[error("the field '{name}' {what}")]
-    Value {
-        name: &'static str,
-        what: &'static str,
-    },
+    #[error("the field '{0}' {1}")]
+    Value(&'static str, &'static str),
 }
 
 impl QueryFields {
@@ -58,13 +55,8 @@ impl QueryFields {
         if value.is_empty() {
             return Ok(None);
         }
-        let number = std::str::from_utf8(value)
-            .ok()
-            .and_then(|text| text.parse().ok());
-        let wrong = BadField::Value {
-            name,
-            what: "is not a number, or is too large",
-        };
+        let number = String::from_utf8_lossy(value).parse().ok();
+        let wrong = BadField::Value(name, "is not a number, or is too large");
         number.map(Some).ok_or(wrong)
     }
 }

@@ -44,13 +44,11 @@ pub(super) fn of(
         NodeState::Suspended if members.role == NodeRole::Relay => {
             reasons.push("it has no session with the server that it borrows from".into());
         }
-        NodeState::Suspended => {
-            reasons.push(
-                "it cannot confirm that it is still a member: check its connection to the \
+        NodeState::Suspended => reasons.push(
+            "it cannot confirm that it is still a member: check its connection to the \
                  cluster coordinator"
-                    .into(),
-            );
-        }
+                .into(),
+        ),
         // The shutdown has already been reported above.
         NodeState::Leaving if is_stopping => {}
         NodeState::Leaving => reasons.push("it is draining and handing over its locks".into()),

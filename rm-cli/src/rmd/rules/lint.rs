@@ -31,13 +31,12 @@ pub(super) enum Extent {
 
 impl Problem {
     pub(super) fn new(why: impl Into<String>, is_useless: bool) -> Self {
-        Self {
-            why: why.into(),
-            extent: match is_useless {
-                true => Extent::Useless,
-                false => Extent::Doubtful,
-            },
-        }
+        let extent = match is_useless {
+            true => Extent::Useless,
+            false => Extent::Doubtful,
+        };
+        let why = why.into();
+        Self { why, extent }
     }
 }
 

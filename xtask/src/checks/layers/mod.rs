@@ -40,7 +40,7 @@ const KNOWN_CYCLES: [(&str, &str); 10] = [
     (CLI, "rmctl::doctor: certificates probe"),
     (CLI, "rmctl::lock: acquire environment"),
     (CLI, "rmd::dlm: abandon lost program server"),
-    (CLI, "rmd::http: cluster handlers routes"),
+    (CLI, "rmd::http: cluster handlers"),
     // The runtime calls a monitor's hooks, and one hook returns a `Domain`.
     (CORE, "crate: monitor runtime"),
     // `Client::transaction` is an inherent method, and a transaction uses its client.

@@ -5,7 +5,7 @@
 
 use rm_core::inspect::CoordinatorView;
 
-use crate::rmctl::doctor::finding::{Check, Finding, Severity};
+use crate::rmctl::doctor::finding::{Check, Finding};
 
 const CHECK: &str = "coordinator";
 

@@ -3,7 +3,7 @@
 use rm_core::inspect::{MembersView, NodeState};
 
 use crate::io::output::duration;
-use crate::rmctl::doctor::finding::{Check, Finding, Severity};
+use crate::rmctl::doctor::finding::{Check, Finding};
 
 pub(super) fn all(address: &str, members: &MembersView) -> Vec<Finding> {
     let check = Check::new("standing", address);

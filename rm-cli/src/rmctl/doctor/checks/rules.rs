@@ -4,7 +4,7 @@
 use rm_core::inspect::{HealthView, MembersView, NodeRole};
 use rm_node::internal::is_loopback;
 
-use super::super::finding::{Check, Finding, Severity};
+use super::super::finding::{Check, Finding};
 
 const CHECK: &str = "rules";
 

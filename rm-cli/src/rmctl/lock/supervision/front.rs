@@ -204,7 +204,7 @@ impl Front {
 
             if !is_reported && started.elapsed() >= EXIT_GRACE {
                 is_reported = true;
-                output.notice("rmctl", &work.describe_failed_kill());
+                output.notice(&work.describe_failed_kill());
             }
 
             let pause = sweep_pause(started.elapsed());

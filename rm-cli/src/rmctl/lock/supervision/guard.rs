@@ -20,7 +20,7 @@ use super::witness::{Observation, Witness};
 use super::work::{EXIT_GRACE, Work, sweep_pause};
 use super::{Keeper, exec, keeper, refused};
 use crate::host::lease_watch::{LeaseWatch, SUSPENDED_NOTICE, WatchAction};
-use crate::io::exit::{Exit, Failure};
+use crate::io::exit::Failure;
 use crate::io::output::{Output, millis};
 use crate::io::signals::{ENDING, is_ignored};
 use crate::rmctl::lock::acquire::Taken;
@@ -101,7 +101,7 @@ impl<'a> ChildGuard<'a> {
     ) -> Result<Self, Failure> {
         if keeper.follow_front() && taken.valid_for() == Some(Duration::ZERO) {
             let error = "the lock was lost while rmctl was suspended";
-            return Err(Failure::new(Exit::UNAVAILABLE, error).hint("try again"));
+            return Err(Failure::unavailable(error).hint("try again"));
         }
 
         // The front must know of the command before it exists, in case the keeper dies.
@@ -340,7 +340,7 @@ impl<'a> ChildGuard<'a> {
     /// a renewal. The message is dropped if the command has used up the user's processes.
     fn notify(&mut self, text: String) {
         let output = self.output;
-        let notice = thread::Builder::new().spawn(move || output.notice("rmctl", &text));
+        let notice = thread::Builder::new().spawn(move || output.notice(&text));
         self.notices.extend(notice);
     }
 

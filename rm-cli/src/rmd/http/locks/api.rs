@@ -5,14 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use rm_core::runtime::AcquireError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::body::invalid;
 use super::holds::{HoldEnd, HoldKey, HoldStatus, KnownState, NotStarted};
 use super::proxied::HoldRefusal;
 use super::request::HoldRequest;
@@ -20,8 +19,8 @@ use super::target::FenceField;
 use super::{ApiCaller, LockApi, NAMES_MAX, now};
 use crate::io::output::{escape_text, millis, readable};
 use crate::rmd::http::access;
+use crate::rmd::http::reply::{Handled, HttpReply, invalid};
 use crate::rmd::http::request_body::{self, BodyError};
-use crate::rmd::http::routes::HttpReply;
 
 /// The lengths of a valid ID. The shortest one has room for 128 bits.
 const ID_LENGTHS: std::ops::RangeInclusive<usize> = 22..=64;
@@ -29,8 +28,6 @@ const ID_LENGTHS: std::ops::RangeInclusive<usize> = 22..=64;
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// How long a `PUT` waits for its grant, unless it is a try request.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
-
-pub(super) type Answered = Result<HttpReply, HttpReply>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -69,11 +66,7 @@ impl LockRoute {
             None if path == "/v1/writer" => return Ok(Self::Writer),
             _ => {
                 let hint = "the paths are /v1/holds/ID, /v1/holds/ID/renew and /v1/writer";
-                return Err(HttpReply::refuse(
-                    StatusCode::NOT_FOUND,
-                    "unknown path",
-                    hint,
-                ));
+                return Err(HttpReply::unknown_path(hint));
             }
         };
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
@@ -105,15 +98,8 @@ impl LockApi {
         let (Ok(reply) | Err(reply)) = self.route(caller, route, request).await;
         self.refusals.report(&reply);
 
-        let mut response = Response::new(Full::new(reply.body));
-        *response.status_mut() = reply.status;
-        let headers = response.headers_mut();
-        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static(reply.content_type));
-        if reply.status == StatusCode::METHOD_NOT_ALLOWED {
-            headers.insert(ALLOW, HeaderValue::from_static(methods));
-        }
-        response
+        let headers = [(CACHE_CONTROL, HeaderValue::from_static("no-store"))];
+        reply.into_response(headers.into_iter().collect(), methods)
     }
 
     async fn route(
@@ -121,10 +107,9 @@ impl LockApi {
         caller: &ApiCaller,
         route: Result<LockRoute, HttpReply>,
         request: Request<Incoming>,
-    ) -> Answered {
+    ) -> Handled {
         if let &ApiCaller::Tcp { local, peer } = caller {
-            let checked = access::check(request.method(), request.headers(), local, peer);
-            checked.map_err(|it| HttpReply::refuse(it.status, it.error, it.hint))?;
+            access::check(request.method(), request.headers(), local, peer)?;
         }
         let (route, received) = (route?, now());
         match (request.method().clone(), route) {
@@ -132,13 +117,10 @@ impl LockApi {
                 let request = HoldRequest::new(self, caller, read_json(request).await?)?;
                 let is_try = request.timeout == Some(Duration::ZERO);
                 let longest = if is_try { Duration::MAX } else { FIRST_WAIT };
-                let hold = self
-                    .start(key, request, received)
-                    .map_err(|why| self.not_started(why))?;
-                Ok(self.status(
-                    self.renew(&hold, received, Some(KnownState::Waiting), longest)
-                        .await,
-                ))
+                let started = self.start(key, request, received);
+                let hold = started.map_err(|why| self.not_started(why))?;
+                let known = Some(KnownState::Waiting);
+                Ok(self.status(self.renew(&hold, received, known, longest).await))
             }
             (Method::POST, LockRoute::Renew(key)) => {
                 let RenewBody { known } = read_json(request).await?;
@@ -161,6 +143,10 @@ impl LockApi {
     }
 
     fn not_started(&self, why: NotStarted) -> HttpReply {
+        let too_many = |error: String| {
+            let hint = "release holds, or try again later";
+            HttpReply::refuse(StatusCode::TOO_MANY_REQUESTS, &error, hint)
+        };
         match why {
             NotStarted::Ended(end) => self.ended(end),
             NotStarted::OtherBody => HttpReply::refuse(
@@ -168,19 +154,13 @@ impl LockApi {
                 "this ID belongs to a different request",
                 "use a new random ID for each hold",
             ),
-            NotStarted::TooMany => HttpReply::refuse(
-                StatusCode::TOO_MANY_REQUESTS,
-                &format!(
-                    "the agent already has its maximum of {} holds",
-                    self.holds.capacity
-                ),
-                "release holds, or try again later",
-            ),
-            NotStarted::TooManyNames => HttpReply::refuse(
-                StatusCode::TOO_MANY_REQUESTS,
-                &format!("the agent's holds would have more than {NAMES_MAX} locks together"),
-                "release holds, or try again later",
-            ),
+            NotStarted::TooMany => too_many(format!(
+                "the agent already has its maximum of {} holds",
+                self.holds.capacity
+            )),
+            NotStarted::TooManyNames => too_many(format!(
+                "the agent's holds would have more than {NAMES_MAX} locks together"
+            )),
             NotStarted::Unwatchable(error) => invalid(
                 &format!("cannot watch the caller's process: {error}"),
                 "omit `release_on_exit`, which needs Linux 5.3 or later",
@@ -222,36 +202,23 @@ impl LockApi {
 /// Reads a JSON object. An empty body stands for an empty object.
 async fn read_json<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T, HttpReply> {
     let (head, body) = request.into_parts();
-    let body = match request_body::read(body, BODY_BYTES_MAX).await {
-        Ok(body) => body,
-        Err(BodyError::TooLong) => {
-            let error = format!("the body is longer than {BODY_BYTES_MAX} bytes");
-            return Err(HttpReply::refuse(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                &error,
-                "list fewer locks, or shorten `label`",
-            ));
-        }
-        Err(BodyError::Incomplete) => {
-            return Err(invalid("the body is incomplete", "send it again"));
-        }
-    };
-    let content_type = head
-        .headers
-        .get(CONTENT_TYPE)
-        .and_then(|it| it.to_str().ok());
-    let media_type = content_type
-        .and_then(|it| it.split(';').next())
-        .unwrap_or_default();
+    let body = request_body::read(body, BODY_BYTES_MAX).await;
+    let body = body.map_err(|error| match error {
+        BodyError::TooLong => HttpReply::refuse(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            &format!("the body is longer than {BODY_BYTES_MAX} bytes"),
+            "list fewer locks, or shorten `label`",
+        ),
+        BodyError::Incomplete => invalid("the body is incomplete", "send it again"),
+    })?;
+    let content_type = head.headers.get(CONTENT_TYPE).map(HeaderValue::to_str);
+    let content_type = content_type.and_then(Result::ok).unwrap_or_default();
+    let media_type = content_type.split(';').next().unwrap_or_default();
     if !body.is_empty() && !media_type.trim().eq_ignore_ascii_case("application/json") {
-        let (error, hint) = (
-            "the body must be JSON",
-            "set Content-Type: application/json",
-        );
         return Err(HttpReply::refuse(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            error,
-            hint,
+            "the body must be JSON",
+            "set Content-Type: application/json",
         ));
     }
     let text = if body.is_empty() { &b"{}"[..] } else { &body };
@@ -285,8 +252,6 @@ pub(super) fn refused(HoldRefusal { error, name }: &HoldRefusal) -> HttpReply {
         Some(name) => format!("lock \"{}\": {error}", readable(name.as_bytes())),
         None => error.to_string(),
     };
-    HttpReply::json(
-        status,
-        &json!({"error": error, "hint": hint, "holders": holders}),
-    )
+    let body = json!({"error": error, "hint": hint, "holders": holders});
+    HttpReply::json(status, &body)
 }

@@ -1,9 +1,6 @@
 //! The fields of a request for a lock, before their validation.
 
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
-
-use crate::rmd::http::routes::HttpReply;
 
 /// The body of `PUT /v1/holds/ID`, which is also saved in the handover file.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
@@ -27,9 +24,4 @@ pub(super) struct HoldBody {
 pub(super) struct ListedLock {
     pub(super) name: String,
     pub(super) mode: Option<String>,
-}
-
-/// Returns the response to an invalid request.
-pub(super) fn invalid(error: &str, hint: &str) -> HttpReply {
-    HttpReply::refuse(StatusCode::BAD_REQUEST, error, hint)
 }

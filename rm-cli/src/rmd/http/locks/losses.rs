@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::now;
 use super::request::HoldRequest;
-use crate::rmd::http::routes::HttpReply;
+use crate::rmd::http::reply::HttpReply;
 
 const LOG_TARGET: &str = "rm_net::http::locks";
 

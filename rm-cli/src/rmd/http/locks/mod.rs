@@ -26,9 +26,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use rm_core::access::Identity;
 use rm_core::driver::Driver;
 use rm_core::lease::LeaseTerms;
@@ -47,7 +46,7 @@ use tokio_util::sync::CancellationToken;
 use self::holds::ApiHolds;
 use self::losses::{LossCause, RefusalLog};
 use self::sender::{SenderRecord, SenderStream};
-use super::{ACCEPT_RETRY_DELAY, HEAD_BYTES_MAX, HEADERS_MAX, LOG_TARGET};
+use super::{ACCEPT_RETRY_DELAY, HEAD_TIME, LOG_TARGET};
 use crate::args::Rmd;
 use crate::io::exit::Failure;
 use crate::io::output::Output;
@@ -209,16 +208,11 @@ impl LockListener {
     ) -> Result<LockServer, Failure> {
         let declared = declare_tables(&Driver::of(node.domain()).describe_types());
         let mut name = node.status().name;
-        name.truncate(
-            (0..=240)
-                .rfind(|&end| name.is_char_boundary(end))
-                .unwrap_or(0),
-        );
+        let end = (0..=240).rfind(|&end| name.is_char_boundary(end));
+        name.truncate(end.unwrap_or(0));
         let builder = Client::builder().name(format!("{name}{HTTP_CALLERS}"));
-        let builder = declared
-            .iter()
-            .copied()
-            .fold(builder, ClientBuilder::register);
+        let types = declared.iter().copied();
+        let builder = types.fold(builder, ClientBuilder::register);
         let restore = |proxy: &Client, saved: &[u8]| handover::restore(proxy, &declared, saved);
         let (proxy, restored) = node.proxy(builder, restore).await?;
 
@@ -290,20 +284,11 @@ async fn converse(
 ) {
     let caller = &caller;
     let answer = |request| async move { Ok::<_, Infallible>(api.answer(caller, request).await) };
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .keep_alive(keeps_alive)
-        .header_read_timeout(if keeps_alive {
-            IDLE_TIME
-        } else {
-            super::HEAD_TIME
-        })
-        .max_buf_size(HEAD_BYTES_MAX)
-        .max_headers(HEADERS_MAX);
-    if let Err(error) = http
-        .serve_connection(TokioIo::new(stream), service_fn(answer))
-        .await
-    {
+    let head_time = if keeps_alive { IDLE_TIME } else { HEAD_TIME };
+    let mut http = super::connection_builder(head_time);
+    http.keep_alive(keeps_alive);
+    let connection = http.serve_connection(TokioIo::new(stream), service_fn(answer));
+    if let Err(error) = connection.await {
         tracing::debug!(target: LOG_TARGET, ?caller, %error, "HTTP");
     }
 }

@@ -12,11 +12,11 @@ use rm_core::runtime::AcquireError;
 use rm_node::Node;
 use rm_node::internal::NodeExt as _;
 
-use super::body::{HoldBody, invalid};
+use super::body::HoldBody;
 use super::sender::Sender;
 use super::target::HoldTarget;
 use super::{ApiCaller, LockApi, identity_of};
-use crate::rmd::http::routes::HttpReply;
+use crate::rmd::http::reply::{HttpReply, invalid};
 
 /// The default lease, in milliseconds.
 const LEASE_MS: u64 = 10_000;
@@ -144,5 +144,5 @@ fn sending_process(caller: &ApiCaller) -> Result<i32, HttpReply> {
             "omit `release_on_exit`, or use a Unix socket from the agent's PID namespace on Linux",
         ),
     };
-    Err(HttpReply::refuse(StatusCode::BAD_REQUEST, error, hint))
+    Err(invalid(error, hint))
 }

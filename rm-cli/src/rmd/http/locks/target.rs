@@ -1,21 +1,20 @@
 //! The target of a hold: one lock, units of a semaphore, or several read-write locks.
 
 use std::num::NonZeroU64;
-use std::time::Duration;
 
 use rm_core::access::NeededRights;
 use rm_core::id::{NAME_BYTES_MAX, ResourceKey, TypeId};
 use rm_core::modes::DeclaredType;
 use rm_core::resource::ResourceType as _;
-use rm_core::runtime::{AcquireError, Domain};
-use rm_node::internal::any_lock::{AnyGuard, AnyMode, FormerHold};
+use rm_core::runtime::AcquireError;
+use rm_node::internal::any_lock::AnyMode;
 use rm_rwlock::RwLockType;
 use rm_rwlock::all::{LOCKS_MAX, LockSpec};
 use rm_types::SemaphoreType;
 use serde::Serialize;
 
-use super::body::{HoldBody, ListedLock, invalid};
-use crate::rmd::http::routes::HttpReply;
+use super::body::{HoldBody, ListedLock};
+use crate::rmd::http::reply::{HttpReply, invalid};
 
 /// The locks of a hold.
 #[derive(Debug)]
@@ -30,8 +29,8 @@ pub(super) struct HoldTarget {
 /// One lock or semaphore of a hold.
 #[derive(Clone, Debug)]
 pub(super) struct TargetPart {
-    name: ResourceKey,
-    mode: AnyMode,
+    pub(super) name: ResourceKey,
+    pub(super) mode: AnyMode,
 }
 
 /// The fencing tokens of a hold, as a field of a response.
@@ -185,28 +184,5 @@ impl TargetPart {
     /// Returns the name of the resource, for a message.
     pub(super) fn describe(&self) -> String {
         String::from_utf8_lossy(self.name.as_bytes()).into_owned()
-    }
-
-    /// Acquires the part in the place of a request that was made `age` ago. A `timeout` of zero
-    /// makes a try request. Cancel safe.
-    pub(super) async fn acquire(
-        &self,
-        domain: &Domain,
-        label: Option<&str>,
-        timeout: Option<Duration>,
-        age: Duration,
-    ) -> Result<Box<dyn AnyGuard>, AcquireError> {
-        self.mode
-            .acquire_backdated(domain, &self.name, label, timeout, age)
-            .await
-    }
-
-    /// Recreates the guard of `former`. Returns `None` if the loaded credit does not cover it.
-    pub(super) fn restore(
-        &self,
-        domain: &Domain,
-        former: FormerHold<'_>,
-    ) -> Option<Box<dyn AnyGuard>> {
-        self.mode.restore(domain, &self.name, former)
     }
 }

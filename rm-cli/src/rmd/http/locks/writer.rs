@@ -11,11 +11,10 @@ use rm_node::internal::NodeExt as _;
 use rm_rwlock::{RwLockType, Writer};
 use serde_json::json;
 
-use super::api::{Answered, refused};
-use super::body::invalid;
+use super::api::refused;
 use super::{ApiCaller, LockApi, identity_of};
 use crate::rmd::http::query::QueryFields;
-use crate::rmd::http::routes::HttpReply;
+use crate::rmd::http::reply::{Handled, HttpReply, invalid};
 
 /// How long a request waits for a change of writer.
 const WATCH_TIME: Duration = Duration::from_secs(25);
@@ -55,7 +54,7 @@ impl WriterQuery {
 }
 
 impl LockApi {
-    pub(super) async fn writer(&self, caller: &ApiCaller, query: Option<&str>) -> Answered {
+    pub(super) async fn writer(&self, caller: &ApiCaller, query: Option<&str>) -> Handled {
         let query = query.unwrap_or_default();
         let literal = WriterQuery::parse(query)?;
         let _permit = self.watchers.try_acquire().map_err(|_| {
@@ -117,5 +116,5 @@ impl LockApi {
 
 fn unknown_writer() -> HttpReply {
     let error = "the writer is unknown, because the server or a possible holder does not answer";
-    HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, "try again")
+    HttpReply::unavailable(error, "try again")
 }
