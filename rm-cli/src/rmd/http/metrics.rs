@@ -550,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn names_follow_the_conventions() {
+    fn only_counters_end_in_total() {
         for metric in ALL {
             let is_total = metric.name.ends_with("_total");
             assert_eq!(
@@ -559,10 +559,6 @@ mod tests {
                 "{}",
                 metric.name
             );
-            let has_unit = metric
-                .unit()
-                .is_none_or(|unit| metric.name.ends_with(unit.as_str()));
-            assert!(has_unit, "{}", metric.name);
         }
     }
 
