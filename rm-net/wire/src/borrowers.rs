@@ -5,11 +5,12 @@
 use bytes::Bytes;
 use rm_core::handover::lists::{BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers};
 use rm_core::handover::summary::{NameSummary, PATTERNS_MAX, SummaryPattern};
-use rm_core::id::{Boot, Incarnation, NodeId};
+use rm_core::id::{Incarnation, NodeId};
 use rm_core::view::RootId;
 
-use super::limits::{self, NAME_BYTES_MAX, TEXT_BYTES_MAX};
+use super::limits::{self, NAME_BYTES_MAX};
 use super::{WireError, generated as pb, message_in};
+use crate::try_map;
 
 pub(super) const fn run_out(incarnation: Incarnation) -> pb::Run {
     pb::Run {
@@ -19,34 +20,36 @@ pub(super) const fn run_out(incarnation: Incarnation) -> pb::Run {
 }
 
 pub(super) const fn run_in(run: pb::Run) -> Incarnation {
-    Incarnation {
-        node: NodeId(run.node),
-        boot: Boot(run.boot),
+    message_in::incarnation(run.node, run.boot)
+}
+
+pub(super) const fn root_out(root: &RootId) -> pb::Root {
+    pb::Root {
+        node: root.node.0,
+        reg: root.reg,
+    }
+}
+
+pub(super) const fn root_in(root: pb::Root) -> RootId {
+    RootId {
+        node: NodeId(root.node),
+        reg: root.reg,
     }
 }
 
 pub(super) fn kept_out(kept: &KeptBorrowers) -> Result<pb::KeptBorrowers, WireError> {
     limits::count("KeptBorrowers.runs", kept.parties.len(), limits::RUNS_MAX)?;
     let entries = kept.parties.iter().map(|(_, entry)| entry);
-    let has_entries = entries
-        .clone()
-        .any(|entry| *entry != BorrowerEntry::default());
-    let entries = if has_entries {
-        entries.map(entry_out).collect::<Result<_, _>>()?
-    } else {
-        Vec::new()
+    let is_default = |entry: &BorrowerEntry| *entry == BorrowerEntry::default();
+    let entries = match entries.clone().all(is_default) {
+        true => Vec::new(),
+        false => try_map(entries, entry_out)?,
     };
+    let runs = kept.parties.iter().map(|&(party, _)| run_out(party));
     Ok(pb::KeptBorrowers {
-        of: Some(pb::Root {
-            node: kept.of.node.0,
-            reg: kept.of.reg,
-        }),
+        of: Some(root_out(&kept.of)),
         complete: kept.is_complete,
-        runs: kept
-            .parties
-            .iter()
-            .map(|&(party, _)| run_out(party))
-            .collect(),
+        runs: runs.collect(),
         entries,
     })
 }
@@ -56,26 +59,16 @@ pub(super) fn kept_in(kept: pb::KeptBorrowers) -> Result<KeptBorrowers, WireErro
     let mut entries = kept.entries.into_iter();
     let party = |run| Ok((run_in(run), entry_in(entries.next().unwrap_or_default())?));
     Ok(KeptBorrowers {
-        of: RootId {
-            node: NodeId(of.node),
-            reg: of.reg,
-        },
+        of: root_in(of),
         is_complete: kept.complete,
-        parties: kept
-            .runs
-            .into_iter()
-            .map(party)
-            .collect::<Result<_, WireError>>()?,
+        parties: try_map(kept.runs, party)?,
     })
 }
 
 pub(super) fn changes_out(told: &BorrowerChanges) -> Result<pb::BorrowerChanges, WireError> {
-    limits::count(
-        "BorrowerChanges.changes",
-        told.changes.len(),
-        limits::RUNS_MAX,
-    )?;
-    limits::sequence(told.first.saturating_add(1), told.changes.len())?;
+    let count = told.changes.len();
+    limits::count("BorrowerChanges.changes", count, limits::RUNS_MAX)?;
+    limits::sequence(told.first.saturating_add(1), count)?;
     let change = |change: &BorrowerChange| {
         let entry = change.entry.as_ref().map(entry_out).transpose()?;
         Ok(pb::BorrowerChange {
@@ -88,11 +81,7 @@ pub(super) fn changes_out(told: &BorrowerChanges) -> Result<pb::BorrowerChanges,
     Ok(pb::BorrowerChanges {
         first: told.first,
         initial: told.initial,
-        changes: told
-            .changes
-            .iter()
-            .map(change)
-            .collect::<Result<_, WireError>>()?,
+        changes: try_map(&told.changes, change)?,
     })
 }
 
@@ -109,36 +98,20 @@ pub(super) fn changes_in(told: pb::BorrowerChanges) -> Result<BorrowerChanges, W
     Ok(BorrowerChanges {
         first: told.first,
         initial: told.initial,
-        changes: told
-            .changes
-            .into_iter()
-            .map(change)
-            .collect::<Result<_, _>>()?,
+        changes: try_map(told.changes, change)?,
     })
 }
 
 fn entry_out(entry: &BorrowerEntry) -> Result<pb::BorrowerEntry, WireError> {
-    limits::length(
-        "BorrowerEntry.node_name",
-        entry.node_name.len(),
-        0,
-        TEXT_BYTES_MAX,
-    )?;
     Ok(pb::BorrowerEntry {
-        node_name: entry.node_name.to_string(),
+        node_name: message_in::text("BorrowerEntry.node_name", entry.node_name.to_string())?,
         names: names_out(&entry.names)?,
     })
 }
 
 fn entry_in(entry: pb::BorrowerEntry) -> Result<BorrowerEntry, WireError> {
-    limits::length(
-        "BorrowerEntry.node_name",
-        entry.node_name.len(),
-        0,
-        TEXT_BYTES_MAX,
-    )?;
     Ok(BorrowerEntry {
-        node_name: entry.node_name.into(),
+        node_name: message_in::text("BorrowerEntry.node_name", entry.node_name)?.into(),
         names: names_in(entry.names)?,
     })
 }

@@ -11,6 +11,7 @@ use rm_core::command::{
 use rm_core::id::TypeId;
 
 use super::{WireError, generated as pb, limits, members, message_in, message_out};
+use crate::try_map;
 
 pub(super) fn command_out(id: u64, command: &Command) -> pb::Command {
     use pb::command::Action as Out;
@@ -49,10 +50,9 @@ pub(super) fn command_in(command: pb::Command) -> Result<Command, WireError> {
         Some(In::Release(release)) => Action::Release {
             type_id: TypeId(release.type_id),
             key: message_in::key("ReleaseAction.key", &release.key)?,
-            force: if release.now {
-                Force::Now
-            } else {
-                Force::Polite
+            force: match release.now {
+                true => Force::Now,
+                false => Force::Polite,
             },
         },
         None => Action::Unknown,
@@ -117,11 +117,7 @@ pub(super) fn outcome_in(outcome: Option<pb::commanded::Outcome>) -> Result<Outc
         }
         Some(In::Draining(_)) => Outcome::Draining,
         Some(In::Released(released)) => Outcome::Released {
-            loans: released
-                .loans
-                .into_iter()
-                .map(released_in)
-                .collect::<Result<_, _>>()?,
+            loans: try_map(released.loans, released_in)?,
             omitted: released.omitted,
             own_holds: released.own_holds,
         },

@@ -77,3 +77,10 @@ pub enum WireError {
         value: i32,
     },
 }
+
+impl WireError {
+    pub(crate) fn malformed(detail: impl ToString) -> Self {
+        let detail = detail.to_string();
+        Self::Malformed { detail }
+    }
+}

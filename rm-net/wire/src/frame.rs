@@ -22,7 +22,7 @@ use rm_protocol::session::packet::Packet;
 use thiserror::Error;
 use tokio_util::codec::{Decoder, Encoder};
 
-use crate::WireError;
+use crate::{WireError, fast_decode, fast_encode};
 
 /// Maximum size of a packet, in bytes.
 pub const FRAME_BYTES_MAX: usize = 1024 * 1024;
@@ -155,18 +155,16 @@ impl Decoder for PacketCodec {
                 return Err(FrameError::Empty);
             }
             if bytes > self.bytes_max {
+                let max = self.bytes_max;
                 return Err(match foreign(buffer) {
                     Some(what) => FrameError::Foreign { what },
-                    None => FrameError::TooLarge {
-                        bytes,
-                        max: self.bytes_max,
-                    },
+                    None => FrameError::TooLarge { bytes, max },
                 });
             }
             if buffer.len() < HEAD_BYTES + bytes {
                 return Ok(None);
             }
-            if let Some(packet) = crate::decode_fast(&buffer[HEAD_BYTES..HEAD_BYTES + bytes]) {
+            if let Some(packet) = fast_decode::packet(&buffer[HEAD_BYTES..HEAD_BYTES + bytes]) {
                 buffer.advance(HEAD_BYTES + bytes);
                 return Ok(Some(packet));
             }
@@ -224,7 +222,7 @@ impl Encoder<&Packet> for PacketCodec {
     /// further packets can still be encoded.
     fn encode(&mut self, packet: &Packet, buffer: &mut BytesMut) -> Result<(), FrameError> {
         self.scratch.clear();
-        if crate::append_fast(packet, &mut self.scratch) && self.scratch.len() <= FRAME_BYTES_MAX {
+        if fast_encode::append(packet, &mut self.scratch) && self.scratch.len() <= FRAME_BYTES_MAX {
             buffer.put_u32(self.scratch.len() as u32);
             buffer.extend_from_slice(&self.scratch);
             self.scratch.shrink_to(SCRATCH_BYTES);
@@ -237,10 +235,8 @@ impl Encoder<&Packet> for PacketCodec {
             let bytes = self.scratch.len();
             if bytes > FRAME_BYTES_MAX {
                 buffer.truncate(before);
-                return Err(FrameError::TooLarge {
-                    bytes,
-                    max: FRAME_BYTES_MAX,
-                });
+                let max = FRAME_BYTES_MAX;
+                return Err(FrameError::TooLarge { bytes, max });
             }
             buffer.put_u32(bytes as u32);
             buffer.extend_from_slice(&self.scratch);

@@ -13,6 +13,7 @@ use rm_protocol::session::packet::Body;
 
 use super::limits::{self, COUNTERS_MAX, NAME_BYTES_MAX};
 use super::{WireError, generated as pb, members, message_in, message_out, top};
+use crate::try_map;
 
 const ROOTS_QUERY: pb::inspect::Query = pb::inspect::Query::Members(pb::MembersQuery {
     accepts_partial: true,
@@ -29,29 +30,35 @@ pub(super) fn query_out(id: u64, query: &Query) -> Result<pb::Inspect, WireError
             limits::length("ListQuery.prefix", prefix.len(), 0, NAME_BYTES_MAX)?;
             Some(Out::List(pb::ListQuery {
                 prefix: message_out::bytes(prefix),
-                after: after.as_ref().map(|(type_id, key)| pb::ShowQuery {
-                    type_id: type_id.0,
-                    key: message_out::bytes(key.as_bytes()),
-                }),
+                after: after.as_ref().map(|(type_id, key)| show_out(*type_id, key)),
                 limit: *limit,
             }))
         }
-        Query::Show { type_id, key } => Some(Out::Show(pb::ShowQuery {
-            type_id: type_id.0,
-            key: message_out::bytes(key.as_bytes()),
-        })),
+        Query::Show { type_id, key } => Some(Out::Show(show_out(*type_id, key))),
         Query::Status => Some(Out::Status(pb::StatusQuery {})),
         Query::Members => Some(Out::Members(pb::MembersQuery::default())),
         Query::Health => Some(Out::Health(pb::HealthQuery {})),
         Query::Top { prefix, limit } => Some(Out::Top(top::query_out(prefix, *limit)?)),
         Query::Unknown => None,
     };
-    Ok(pb::Inspect {
+    Ok(plain_query(id, query))
+}
+
+fn show_out(type_id: TypeId, key: &ResourceKey) -> pb::ShowQuery {
+    pb::ShowQuery {
+        type_id: type_id.0,
+        key: message_out::bytes(key.as_bytes()),
+    }
+}
+
+/// Wraps `query` without the fields that turn it into a hold check or a writer query.
+const fn plain_query(id: u64, query: Option<pb::inspect::Query>) -> pb::Inspect {
+    pb::Inspect {
         id,
         hold: None,
         only_writer: false,
         query,
-    })
+    }
 }
 
 pub(super) fn hold_query_out(id: u64, query: &HoldQuery) -> Result<pb::Inspect, WireError> {
@@ -77,12 +84,7 @@ pub(super) fn writer_query_out(
 }
 
 pub(super) const fn roots_query_out(id: u64) -> pb::Inspect {
-    pb::Inspect {
-        id,
-        hold: None,
-        only_writer: false,
-        query: Some(ROOTS_QUERY),
-    }
+    plain_query(id, Some(ROOTS_QUERY))
 }
 
 pub(super) fn inspect_in(question: pb::Inspect) -> Result<Body, WireError> {
@@ -119,29 +121,27 @@ fn query_in(query: Option<pb::inspect::Query>) -> Result<Query, WireError> {
     Ok(match query {
         Some(In::List(list)) => {
             limits::length("ListQuery.prefix", list.prefix.len(), 0, NAME_BYTES_MAX)?;
-            let after = match list.after {
-                Some(after) => Some((
-                    TypeId(after.type_id),
-                    message_in::key("ListQuery.after", &after.key)?,
-                )),
-                None => None,
-            };
+            let after = list.after.map(|after| show_in("ListQuery.after", &after));
             Query::List {
                 prefix: list.prefix.to_vec(),
-                after,
+                after: after.transpose()?,
                 limit: list.limit,
             }
         }
-        Some(In::Show(show)) => Query::Show {
-            type_id: TypeId(show.type_id),
-            key: message_in::key("ShowQuery.key", &show.key)?,
-        },
+        Some(In::Show(show)) => {
+            let (type_id, key) = show_in("ShowQuery.key", &show)?;
+            Query::Show { type_id, key }
+        }
         Some(In::Status(_)) => Query::Status,
         Some(In::Members(_)) => Query::Members,
         Some(In::Health(_)) => Query::Health,
         Some(In::Top(query)) => top::query_in(&query)?,
         Some(In::Types(_)) | None => Query::Unknown,
     })
+}
+
+fn show_in(field: &'static str, show: &pb::ShowQuery) -> Result<(TypeId, ResourceKey), WireError> {
+    Ok((TypeId(show.type_id), message_in::key(field, &show.key)?))
 }
 
 pub(super) fn answer_out(id: u64, answer: &Answer) -> Result<pb::Inspected, WireError> {
@@ -174,8 +174,7 @@ pub(super) fn inspected_in(inspected: pb::Inspected) -> Result<Body, WireError> 
     let id = inspected.id;
     let answer = match inspected.answer {
         Some(In::Types(list)) => {
-            let types = list.types.into_iter().map(type_in);
-            let types = types.collect::<Result<_, _>>()?;
+            let types = try_map(list.types, type_in)?;
             return Ok(Body::Types { id, types });
         }
         None => Answer::Unknown,
@@ -183,11 +182,7 @@ pub(super) fn inspected_in(inspected: pb::Inspected) -> Result<Body, WireError> 
             text: message_in::text("NotAllowedAnswer.text", it.text)?,
         },
         Some(In::List(list)) => Answer::List {
-            resources: list
-                .resources
-                .into_iter()
-                .map(summary_in)
-                .collect::<Result<_, _>>()?,
+            resources: try_map(list.resources, summary_in)?,
             more: list.more,
         },
         Some(In::Show(show)) => Answer::Show(show.view.map(view_in).transpose()?),
@@ -200,12 +195,7 @@ pub(super) fn inspected_in(inspected: pb::Inspected) -> Result<Body, WireError> 
 }
 
 pub(super) const fn types_query_out(id: u64) -> pb::Inspect {
-    pb::Inspect {
-        id,
-        hold: None,
-        only_writer: false,
-        query: Some(pb::inspect::Query::Types(pb::TypesQuery {})),
-    }
+    plain_query(id, Some(pb::inspect::Query::Types(pb::TypesQuery {})))
 }
 
 pub(super) fn types_out(id: u64, types: &[TypeDescription]) -> Result<pb::Inspected, WireError> {
@@ -227,9 +217,8 @@ fn type_in(it: pb::ResourceType) -> Result<TypeDescription, WireError> {
         id: TypeId(it.type_id),
         name: message_in::text("ResourceType.name", it.name)?,
         capital_digest: message_in::required("ResourceType.capital_digest", digest)?,
-        table: ModeTable::decode(&it.table).map_err(|_| WireError::Malformed {
-            detail: "ResourceType.table is not a conflict table".into(),
-        })?,
+        table: ModeTable::decode(&it.table)
+            .map_err(|_| WireError::malformed("ResourceType.table is not a conflict table"))?,
     })
 }
 
@@ -261,9 +250,7 @@ fn view_out(view: &ResourceView) -> Result<pb::ResourceView, WireError> {
         type_id: view.type_id.0,
         type_name: message_out::text(&view.type_name),
         key: message_out::bytes(view.key.as_bytes()),
-        entries: (view.entries.iter())
-            .map(entry_out)
-            .collect::<Result<_, _>>()?,
+        entries: try_map(&view.entries, entry_out)?,
         omitted: view.omitted,
         omitted_caches: view.omitted_caches,
         fence: view.fence,
@@ -275,11 +262,7 @@ fn view_in(view: pb::ResourceView) -> Result<ResourceView, WireError> {
         type_id: TypeId(view.type_id),
         type_name: message_in::text("ResourceView.type_name", view.type_name)?,
         key: message_in::key("ResourceView.key", &view.key)?,
-        entries: view
-            .entries
-            .into_iter()
-            .map(entry_in)
-            .collect::<Result<_, _>>()?,
+        entries: try_map(view.entries, entry_in)?,
         omitted: view.omitted,
         omitted_caches: view.omitted_caches,
         fence: view.fence,
@@ -319,13 +302,6 @@ fn orders_out(field: &'static str, orders: &[Order]) -> Result<Vec<pb::Order>, W
     Ok(orders.iter().filter_map(message_out::order).collect())
 }
 
-fn orders_in(field: &'static str, orders: Vec<pb::Order>) -> Result<Vec<Order>, WireError> {
-    let orders = orders.into_iter().map(Some);
-    orders
-        .map(|order| message_in::order(field, order))
-        .collect()
-}
-
 fn entry_in(entry: pb::Entry) -> Result<Entry, WireError> {
     let kind = match pb::EntryKind::try_from(entry.kind) {
         Ok(pb::EntryKind::Caches) => EntryKind::Caches,
@@ -336,20 +312,12 @@ fn entry_in(entry: pb::Entry) -> Result<Entry, WireError> {
             return Err(message_in::unknown("Entry.kind", entry.kind));
         }
     };
-    let order = match entry.order {
-        Some(order) => Some(message_in::order("Entry.order", Some(order))?),
-        None => None,
-    };
-    let transaction = match entry.transaction {
-        Some(order) => Some(message_in::order("Entry.transaction", Some(order))?),
-        None => None,
-    };
+    let order = message_in::optional_order("Entry.order", entry.order)?;
+    let transaction = message_in::optional_order("Entry.transaction", entry.transaction)?;
     let loan = match entry.loan {
         Some(loan) => Some(message_in::loan("Entry.loan", Some(loan))?),
         None => None,
     };
-    let lease_left = entry.lease_left_nanos;
-    let lease_left = lease_left.map(|nanos| message_in::duration("Entry.lease_left", nanos));
     Ok(Entry {
         kind,
         node: message_in::text("Entry.node", entry.node)?,
@@ -362,9 +330,9 @@ fn entry_in(entry: pb::Entry) -> Result<Entry, WireError> {
         loan,
         guards: entry.guards,
         via: message_in::text("Entry.via", entry.via)?,
-        behind: orders_in("Entry.behind", entry.behind)?,
-        wanted_by: orders_in("Entry.wanted_by", entry.wanted_by)?,
-        lease_left: lease_left.transpose()?,
+        behind: message_in::orders("Entry.behind", entry.behind)?,
+        wanted_by: message_in::orders("Entry.wanted_by", entry.wanted_by)?,
+        lease_left: message_in::optional_duration("Entry.lease_left", entry.lease_left_nanos)?,
         converts: entry.converts,
         amount: message_in::text("Entry.amount", entry.amount)?,
         transaction,
@@ -398,10 +366,8 @@ fn status_out(status: &StatusView) -> Result<pb::StatusAnswer, WireError> {
 
 fn status_in(status: pb::StatusAnswer) -> Result<StatusView, WireError> {
     let counter = |counter: pb::Counter| {
-        Ok((
-            message_in::text("Counter.name", counter.name)?,
-            counter.value,
-        ))
+        let name = message_in::text("Counter.name", counter.name)?;
+        Ok((name, counter.value))
     };
     Ok(StatusView {
         name: message_in::text("StatusAnswer.name", status.name)?,
@@ -413,11 +379,7 @@ fn status_in(status: pb::StatusAnswer) -> Result<StatusView, WireError> {
         grace: message_in::duration("StatusAnswer.grace", status.grace_nanos)?,
         sessions: status.sessions,
         resources: status.resources,
-        counters: status
-            .counters
-            .into_iter()
-            .map(counter)
-            .collect::<Result<_, _>>()?,
+        counters: try_map(status.counters, counter)?,
         role: members::role_in("StatusAnswer.role", status.role)?,
         standing: members::node_state_in("StatusAnswer.standing", status.standing)?,
         view_epoch: status.view_epoch,

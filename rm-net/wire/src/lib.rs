@@ -129,7 +129,7 @@ use self::generated as pb;
 /// Fails if the packet exceeds one of the [`limits`]. In that case, `out` is unchanged.
 pub fn encode(packet: &Packet, out: &mut BytesMut) -> Result<(), WireError> {
     let mut usual = Vec::new();
-    if append_fast(packet, &mut usual) {
+    if fast_encode::append(packet, &mut usual) {
         out.extend_from_slice(&usual);
         return Ok(());
     }
@@ -148,30 +148,16 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) -> Result<(), WireError> {
 /// Fails if the bytes are not a valid packet. After [`WireError::UnknownBody`], the caller may
 /// continue with the next packet. Any other error means that the peer has violated the protocol.
 pub fn decode(bytes: Bytes) -> Result<Packet, WireError> {
-    if let Some(packet) = decode_fast(&bytes) {
+    if let Some(packet) = fast_decode::packet(&bytes) {
         return Ok(packet);
     }
     decode_generated(bytes)
 }
 
-/// Decodes `bytes` with the fast decoder. Returns `None` if the generated decoder is needed.
-#[inline]
-pub(crate) fn decode_fast(bytes: &[u8]) -> Option<Packet> {
-    fast_decode::packet(bytes)
-}
-
-/// Appends `packet` to `out` with the fast encoder. Returns `false` if the generated encoder is
-/// needed.
-pub(crate) fn append_fast(packet: &Packet, out: &mut Vec<u8>) -> bool {
-    fast_encode::append(packet, out)
-}
-
 /// Like [`decode`], but always uses the generated decoder.
 pub(crate) fn decode_generated(bytes: Bytes) -> Result<Packet, WireError> {
     let unknown_body = scan::check(&bytes)?;
-    let message = pb::Packet::decode(bytes).map_err(|error| WireError::Malformed {
-        detail: error.to_string(),
-    })?;
+    let message = pb::Packet::decode(bytes).map_err(WireError::malformed)?;
     packet_in::packet(message, unknown_body)
 }
 
@@ -241,4 +227,12 @@ fn split(epoch: u32, stamp: u64, data: pb::Data, bytes_max: usize) -> Parts {
 /// Appends the encoding of `message` to `out`.
 pub(crate) fn append(message: &pb::Packet, out: &mut Vec<u8>) {
     message.encode(out).expect("the buffer grows as needed");
+}
+
+/// Converts each of `items`, and stops at the first error.
+fn try_map<T, U, C: FromIterator<U>>(
+    items: impl IntoIterator<Item = T>,
+    convert: impl FnMut(T) -> Result<U, WireError>,
+) -> Result<C, WireError> {
+    items.into_iter().map(convert).collect()
 }

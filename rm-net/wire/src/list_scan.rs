@@ -78,7 +78,8 @@ pub fn next_field<'a>(rest: &mut &'a [u8]) -> Result<Option<RawField<'a>>, WireE
     if rest.is_empty() {
         return Ok(None);
     }
-    let key = u32::try_from(varint(rest)?).map_err(|_| malformed("a field key exceeds 32 bits"))?;
+    let key = u32::try_from(varint(rest)?)
+        .map_err(|_| WireError::malformed("a field key exceeds 32 bits"))?;
     let bytes = match key & 7 {
         0 => varint(rest).map(|_| None)?,
         1 => take(rest, 8).map(|_| None)?,
@@ -87,7 +88,7 @@ pub fn next_field<'a>(rest: &mut &'a [u8]) -> Result<Option<RawField<'a>>, WireE
             Some(take(rest, length)?)
         }
         5 => take(rest, 4).map(|_| None)?,
-        _ => return Err(malformed("a field has an unsupported wire type")),
+        _ => return Err(WireError::malformed("a field has an unsupported wire type")),
     };
     let number = key >> 3;
     Ok(Some(RawField { number, bytes }))
@@ -97,7 +98,7 @@ fn take<'a>(rest: &mut &'a [u8], length: u64) -> Result<&'a [u8], WireError> {
     usize::try_from(length)
         .ok()
         .and_then(|length| rest.split_off(..length))
-        .ok_or_else(|| malformed("a field extends beyond its enclosing message"))
+        .ok_or_else(|| WireError::malformed("a field extends beyond its enclosing message"))
 }
 
 /// Removes a varint from the front of `rest`. Each byte holds seven bits, least significant first.
@@ -116,19 +117,13 @@ fn long_varint(rest: &mut &[u8]) -> Result<u64, WireError> {
     for shift in (0..64).step_by(7) {
         let byte = *rest
             .split_off_first()
-            .ok_or_else(|| malformed("a varint is truncated"))?;
+            .ok_or_else(|| WireError::malformed("a varint is truncated"))?;
         value |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
             return Ok(value);
         }
     }
-    Err(malformed("a varint has too many bytes"))
-}
-
-fn malformed(detail: &str) -> WireError {
-    WireError::Malformed {
-        detail: detail.into(),
-    }
+    Err(WireError::malformed("a varint has too many bytes"))
 }
 
 /// Helpers that compare a table of limits with its protobuf schema. Tests use them to find lists

@@ -6,6 +6,7 @@ use rm_core::inspect::{
 use rm_core::view::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
 
 use super::{WireError, cluster, generated as pb, limits, message_in, message_out};
+use crate::try_map;
 
 pub(super) fn members_out(view: &MembersView) -> Result<pb::MembersAnswer, WireError> {
     limits::count("MembersAnswer.missing", view.missing.len(), MEMBERS_MAX)?;
@@ -15,11 +16,7 @@ pub(super) fn members_out(view: &MembersView) -> Result<pb::MembersAnswer, WireE
         role: role_out(view.role),
         standing: node_state_out(view.standing),
         view: view.view.as_deref().map(cluster::view_out),
-        missing: view
-            .missing
-            .iter()
-            .map(|name| message_out::text(name))
-            .collect(),
+        missing: texts_out(&view.missing),
         good_for_nanos: view.good_for.map(message_out::duration),
         coordinator: Some(coordinator_out(&view.coordinator)?),
         grace_nanos: message_out::duration(view.grace),
@@ -29,23 +26,16 @@ pub(super) fn members_out(view: &MembersView) -> Result<pb::MembersAnswer, WireE
 
 pub(super) fn members_in(view: pb::MembersAnswer) -> Result<MembersView, WireError> {
     let missing = |name| message_in::text("MembersAnswer.missing", name);
-    let duration = |nanos| message_in::duration("MembersAnswer.good_for", nanos);
+    let coordinator = message_in::required("MembersAnswer.coordinator", view.coordinator);
     Ok(MembersView {
         node: message_in::text("MembersAnswer.node", view.node)?,
         reg: view.reg,
         role: role_in("MembersAnswer.role", view.role)?,
         standing: node_state_in("MembersAnswer.standing", view.standing)?,
         view: view.view.map(cluster::view_in).transpose()?,
-        missing: view
-            .missing
-            .into_iter()
-            .map(missing)
-            .collect::<Result<_, _>>()?,
-        good_for: view.good_for_nanos.map(duration).transpose()?,
-        coordinator: coordinator_in(message_in::required(
-            "MembersAnswer.coordinator",
-            view.coordinator,
-        )?)?,
+        missing: try_map(view.missing, missing)?,
+        good_for: message_in::optional_duration("MembersAnswer.good_for", view.good_for_nanos)?,
+        coordinator: coordinator_in(coordinator?)?,
         grace: message_in::duration("MembersAnswer.grace", view.grace_nanos)?,
         creditor: message_in::text("MembersAnswer.creditor", view.creditor)?,
     })
@@ -57,23 +47,20 @@ pub(super) const fn address(field: &'static str, address: &str) -> Result<(), Wi
 }
 
 fn coordinator_out(view: &CoordinatorView) -> Result<pb::CoordinatorState, WireError> {
-    limits::count(
-        "CoordinatorState.warnings",
-        view.warnings.len(),
-        WARNINGS_MAX,
-    )?;
+    let count = view.warnings.len();
+    limits::count("CoordinatorState.warnings", count, WARNINGS_MAX)?;
     Ok(pb::CoordinatorState {
         kind: message_out::text(&view.kind),
         connected: view.is_connected,
         last_error: message_out::text(&view.last_error),
         version: message_out::text(&view.version),
         latency_nanos: message_out::duration(view.latency),
-        warnings: view
-            .warnings
-            .iter()
-            .map(|it| message_out::text(it))
-            .collect(),
+        warnings: texts_out(&view.warnings),
     })
+}
+
+fn texts_out(texts: &[String]) -> Vec<String> {
+    texts.iter().map(|text| message_out::text(text)).collect()
 }
 
 fn coordinator_in(state: pb::CoordinatorState) -> Result<CoordinatorView, WireError> {
@@ -84,11 +71,7 @@ fn coordinator_in(state: pb::CoordinatorState) -> Result<CoordinatorView, WireEr
         last_error: message_in::text("CoordinatorState.last_error", state.last_error)?,
         version: message_in::text("CoordinatorState.version", state.version)?,
         latency: message_in::duration("CoordinatorState.latency", state.latency_nanos)?,
-        warnings: state
-            .warnings
-            .into_iter()
-            .map(warning)
-            .collect::<Result<_, _>>()?,
+        warnings: try_map(state.warnings, warning)?,
     })
 }
 

@@ -1,26 +1,21 @@
 //! Converts deadlock probes between the core types and the generated structs.
 
-use rm_core::credit::Opaque;
 use rm_core::deadlock::{Link, PATH_MAX, Probe};
 use rm_core::id::TypeId;
 
 use super::{WireError, generated as pb, limits, message_in, message_out};
+use crate::try_map;
 
 pub(super) fn probe_out(probe: &Probe) -> Result<pb::Look, WireError> {
     limits::length("Look.path", probe.path.len(), 1, PATH_MAX)?;
     Ok(pb::Look {
         number: probe.number,
-        path: probe.path.iter().map(link_out).collect::<Result<_, _>>()?,
+        path: try_map(&probe.path, link_out)?,
         again: probe.again,
-        level: level_out(&probe.level)?,
+        level: message_out::credit("Look.level", &probe.level)?,
         want: message_out::order(&probe.want),
         behind: probe.behind.as_ref().and_then(message_out::order),
     })
-}
-
-fn level_out(level: &Opaque) -> Result<bytes::Bytes, WireError> {
-    limits::credit("Look.level", &level.0)?;
-    Ok(message_out::bytes(&level.0))
 }
 
 fn link_out(link: &Link) -> Result<pb::Link, WireError> {
@@ -38,29 +33,19 @@ fn link_out(link: &Link) -> Result<pb::Link, WireError> {
 
 pub(super) fn probe_in(probe: pb::Look) -> Result<Probe, WireError> {
     limits::length("Look.path", probe.path.len(), 1, PATH_MAX)?;
-    let behind = probe
-        .behind
-        .map(|order| message_in::order("Look.behind", Some(order)));
     Ok(Probe {
         number: probe.number,
-        path: probe
-            .path
-            .into_iter()
-            .map(link_in)
-            .collect::<Result<_, _>>()?,
+        path: try_map(probe.path, link_in)?,
         again: probe.again,
         level: message_in::credit("Look.level", &probe.level)?,
         want: message_in::order("Look.want", probe.want)?,
-        behind: behind.transpose()?,
+        behind: message_in::optional_order("Look.behind", probe.behind)?,
     })
 }
 
 fn link_in(link: pb::Link) -> Result<Link, WireError> {
-    let transaction = link
-        .transaction
-        .map(|order| message_in::order("Link.transaction", Some(order)));
     Ok(Link {
-        transaction: transaction.transpose()?,
+        transaction: message_in::optional_order("Link.transaction", link.transaction)?,
         given_back: link.given_back,
         request: message_in::order("Link.request", link.request)?,
         is_older: link.is_older,

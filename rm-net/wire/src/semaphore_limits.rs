@@ -10,6 +10,7 @@ use rm_core::semaphore_limits::{
 };
 
 use super::{WireError, generated as pb, limits, message_in, message_out};
+use crate::try_map;
 
 pub(super) fn announcement_out(it: &Announcement) -> Result<pb::Limits, WireError> {
     limits::count("Limits.requests", it.requests.len(), REQUESTS_MAX)?;
@@ -44,7 +45,7 @@ pub(super) fn announcement_in(it: &pb::Limits) -> Result<Announcement, WireError
         withdrawn: ids_in("Limits.withdrawn", &it.withdrawn, ANNOUNCED_MAX)?,
         added: ids_in("Limits.added", &it.added, ANNOUNCED_MAX)?,
         is_complete: it.is_complete,
-        requests: (it.requests.iter().map(request)).collect::<Result<_, WireError>>()?,
+        requests: try_map(&it.requests, request)?,
     })
 }
 

@@ -5,6 +5,7 @@ use rm_core::inspect::{HotResource, LongWait, Query, TopView};
 
 use super::limits::{self, NAME_BYTES_MAX, TOP_MAX};
 use super::{WireError, generated as pb, message_in, message_out};
+use crate::try_map;
 
 pub(super) fn query_out(prefix: &[u8], limit: u32) -> Result<pb::TopQuery, WireError> {
     limits::length("TopQuery.prefix", prefix.len(), 0, NAME_BYTES_MAX)?;
@@ -38,12 +39,8 @@ pub(super) fn top_in(view: pb::TopAnswer) -> Result<TopView, WireError> {
     Ok(TopView {
         node: message_in::text("TopAnswer.node", view.node)?,
         uptime: message_in::duration("TopAnswer.uptime", view.uptime_nanos)?,
-        hot: view.hot.into_iter().map(hot_in).collect::<Result<_, _>>()?,
-        waits: view
-            .waits
-            .into_iter()
-            .map(wait_in)
-            .collect::<Result<_, _>>()?,
+        hot: try_map(view.hot, hot_in)?,
+        waits: try_map(view.waits, wait_in)?,
         omitted: view.omitted,
     })
 }
@@ -86,9 +83,6 @@ fn wait_out(wait: &LongWait) -> pb::LongWait {
 }
 
 fn wait_in(wait: pb::LongWait) -> Result<LongWait, WireError> {
-    let transaction = wait
-        .transaction
-        .map(|born| message_in::order("LongWait.transaction", Some(born)));
     Ok(LongWait {
         type_id: TypeId(wait.type_id),
         type_name: message_in::text("LongWait.type_name", wait.type_name)?,
@@ -99,6 +93,6 @@ fn wait_in(wait: pb::LongWait) -> Result<LongWait, WireError> {
         label: message_in::text("LongWait.label", wait.label)?,
         age: message_in::duration("LongWait.age", wait.age_nanos)?,
         order: message_in::order("LongWait.order", wait.order)?,
-        transaction: transaction.transpose()?,
+        transaction: message_in::optional_order("LongWait.transaction", wait.transaction)?,
     })
 }
