@@ -290,11 +290,8 @@ impl Client {
             return Err(InspectError::Unavailable);
         }
         let sessions = self.sessions("inspect");
-        let asked = sessions
-            .context
-            .executor
-            .process()
-            .confine(self.ask(sessions, query));
+        let process = sessions.context.executor.process();
+        let asked = process.confine(self.ask(sessions, query));
         let answer = asked.await.unwrap_or(Err(InspectError::Inherited));
         Driver::of(&self.domain).delay_at_exit(answer).await
     }
@@ -310,25 +307,11 @@ impl Client {
             _ => None,
         };
         let id = match (root, &*sessions.phase.borrow()) {
-            (Some(root), _) => sessions
-                .cluster
-                .peer(root)
-                .ok_or(InspectError::Unavailable)?,
-            (None, ClientPhase::Connected { peer, .. }) => *peer,
-            (None, ClientPhase::Connecting { .. } | ClientPhase::Closed) => {
-                return Err(InspectError::Unavailable);
-            }
+            (Some(root), _) => sessions.cluster.peer(root),
+            (None, ClientPhase::Connected { peer, .. }) => Some(*peer),
+            (None, ClientPhase::Connecting { .. } | ClientPhase::Closed) => None,
         };
-        let peer = sessions
-            .context
-            .peers
-            .get(id)
-            .ok_or(InspectError::Unavailable)?;
-        sessions
-            .context
-            .queries
-            .ask(&sessions.context.executor, &peer, query, INSPECT_TIMEOUT)
-            .await
+        sessions.cluster.inspect(id, query, INSPECT_TIMEOUT).await
     }
 
     /// Returns `true` if the client currently has a session with the server. An

@@ -67,6 +67,7 @@ pub(crate) use self::membership::{MemberDir, RecordedCluster};
 pub(crate) use self::membership::{OriginValue, recorded_cluster};
 pub(crate) use self::monitor::DataDirMonitor;
 use crate::error::StartError;
+use crate::sys::clock::since_1970;
 use crate::sys::durable::{found, publish, stage_private};
 use crate::sys::os;
 use crate::sys::process_identity::fresh_ticket;
@@ -144,10 +145,7 @@ impl Store {
         records: &RecordPlan,
     ) -> Result<(Self, Option<Duration>), StartError> {
         let given = path.given().to_owned();
-        let unusable = |source| StartError::DataDir {
-            path: given.clone(),
-            source,
-        };
+        let unusable = unusable(&given);
 
         // Lock before reading, or two servers could enter the same epoch.
         let dir = LockedDir::take(path)?;
@@ -156,9 +154,7 @@ impl Store {
         let mut former = Inheritance::read(&dir, cluster, lease, if_empty)?;
         former.add_predecessors(&taken.predecessors);
 
-        let epoch = former
-            .epoch
-            .map_or(Some(first_epoch()), |it| it.checked_add(1));
+        let epoch = (former.epoch).map_or(Some(first_epoch()), |last| last.checked_add(1));
         let exhausted = "its epoch has reached the maximum value";
         let epoch = epoch.ok_or_else(|| damaged(&dir.file(STATE), exhausted.into()))?;
         let epoch = epoch.max(min_epoch);
@@ -226,10 +222,7 @@ impl Store {
             return Ok(());
         };
         self.counters = Some(CounterList::create(self.dir.path(), names)?);
-        self.replace(StateFile {
-            lists_counters: true,
-            ..self.state.clone()
-        })
+        self.update(|state| state.lists_counters = true)
     }
 
     /// Returns the counters that may have a value, or `None` if they are unknown.
@@ -245,20 +238,14 @@ impl Store {
 
     /// Records that unlisted counters may have had a value. Syncs the record before returning.
     pub(crate) fn abandon_counters(&mut self) -> io::Result<()> {
-        self.replace(StateFile {
-            lists_counters: false,
-            ..self.state.clone()
-        })?;
+        self.update(|state| state.lists_counters = false)?;
         self.counters = None;
         Ok(())
     }
 
     /// Records that the wait for a lost predecessor is over. Syncs the record before returning.
     pub(crate) fn end_wait(&mut self) -> io::Result<()> {
-        self.replace(StateFile {
-            is_waiting: false,
-            ..self.state.clone()
-        })
+        self.update(|state| state.is_waiting = false)
     }
 
     /// Takes the ledgers (per-resource state) that the previous process saved, if they are up to
@@ -298,19 +285,13 @@ impl Store {
 
     /// Records that clients may hold locks from now on. Syncs the record before returning.
     pub(crate) fn set_lent(&mut self) -> io::Result<()> {
-        self.replace(StateFile {
-            lent: true,
-            ..self.state.clone()
-        })
+        self.update(|state| state.lent = true)
     }
 
     /// Records that no client holds a valid loan from this process or an earlier one.
     pub(crate) fn set_all_back(&mut self) -> io::Result<()> {
-        self.replace(StateFile {
-            lent: false,
-            lease_ms: millis(self.lease),
-            ..self.state.clone()
-        })?;
+        let lease_ms = millis(self.lease);
+        self.update(|state| (state.lent, state.lease_ms) = (false, lease_ms))?;
         self.update_records();
         Ok(())
     }
@@ -323,10 +304,7 @@ impl Store {
             next.ok_or_else(|| io::Error::other("the epoch has reached the maximum value"))?;
         self.dir.check_owner()?;
         self.write_records(epoch)?;
-        self.replace(StateFile {
-            epoch,
-            ..self.state.clone()
-        })?;
+        self.update(|state| state.epoch = epoch)?;
         self.borrowers.on_epoch(epoch);
         Ok(epoch)
     }
@@ -356,6 +334,13 @@ impl Store {
     /// next borrower repeats the write.
     fn update_records(&self) {
         let _ = self.write_records(self.state.epoch);
+    }
+
+    /// Applies `change` to a copy of the state, and stores the result.
+    fn update(&mut self, change: impl FnOnce(&mut StateFile)) -> io::Result<()> {
+        let mut state = self.state.clone();
+        change(&mut state);
+        self.replace(state)
     }
 
     /// Writes `state` and puts it into effect. After an error, the old state remains in effect.
@@ -418,10 +403,7 @@ fn take_records(
 /// damaged. For a cluster member, also fails if a standalone server may have left loans.
 pub fn check_contents(dir: &Path, is_member: bool) -> Result<(), StartError> {
     let writable = os::file::check_writable(&dir.join(LockedDir::LOCK));
-    found(writable).map_err(|source| StartError::DataDir {
-        path: dir.into(),
-        source,
-    })?;
+    found(writable).map_err(unusable(dir))?;
     membership::seen_view(dir)?;
     if read(&dir.join(STATE))?.is_some_and(|state| state.lent && is_member) {
         return Err(StartError::DataDirStandsAlone { path: dir.into() });
@@ -437,10 +419,7 @@ fn millis(lease: Duration) -> u64 {
 
 /// Reads a file of the directory. Returns `None` if it does not exist.
 fn read_file(path: &Path) -> Result<Option<Vec<u8>>, StartError> {
-    found(fs::read(path)).map_err(|source| StartError::DataDir {
-        path: path.into(),
-        source,
-    })
+    found(fs::read(path)).map_err(unusable(path))
 }
 
 fn read(path: &Path) -> Result<Option<StateFile>, StartError> {
@@ -483,6 +462,14 @@ fn damaged(path: &Path, what: String) -> StartError {
     }
 }
 
+/// Returns a function that reports an I/O error on `path` as the reason for a failed start.
+fn unusable(path: &Path) -> impl Fn(io::Error) -> StartError + Copy {
+    move |source| StartError::DataDir {
+        path: path.into(),
+        source,
+    }
+}
+
 /// Returns the first epoch for an empty directory, which is the number of minutes since 2020. A
 /// server that has lost its directory therefore starts above its earlier epochs, unless it used
 /// more than one epoch per minute.
@@ -491,10 +478,7 @@ pub(crate) fn first_epoch() -> u32 {
 }
 
 fn minutes_since_2020(time: SystemTime) -> u32 {
-    let since = time
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .unwrap_or_default();
-    let minutes = since.as_secs().saturating_sub(SECONDS_TO_2020) / 60;
+    let minutes = since_1970(time).as_secs().saturating_sub(SECONDS_TO_2020) / 60;
     u32::try_from(minutes).unwrap_or(u32::MAX / 2).max(1)
 }
 

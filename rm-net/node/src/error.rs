@@ -296,6 +296,19 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
+    pub(crate) fn unreachable(endpoints: &str, last: impl ToString) -> Self {
+        let (endpoints, last) = (endpoints.into(), last.to_string());
+        Self::Unreachable { endpoints, last }
+    }
+
+    pub(crate) fn refused(endpoint: &str, code: RefuseCode, text: String) -> Self {
+        Self::Refused {
+            endpoint: endpoint.into(),
+            code,
+            text,
+        }
+    }
+
     /// Returns `true` if another attempt may succeed without any change to the program or its
     /// settings. That is so if no server answers, or if a server is stopping or has reached a limit.
     #[must_use]

@@ -19,7 +19,7 @@ use crate::context::{NodeContext, in_process};
 use crate::node::member::ClusterMember;
 use crate::server::Server;
 use crate::sys::executor::{Executor, Threads};
-use crate::transport::Address;
+use crate::transport::{Address, Listeners};
 use crate::upstream::cluster_sessions::ClusterSessions;
 use crate::upstream::supervisor::ClientPhase;
 
@@ -132,12 +132,17 @@ impl Node {
 
     fn alone(types: &TypeList, name: &str, threads: Threads) -> Self {
         let (context, domain) = in_process::start(types, name, threads);
+        Self::new(domain, context, None)
+    }
+
+    /// Returns a node that neither lends nor borrows yet.
+    fn new(domain: Domain, context: Arc<NodeContext>, listeners: Option<&Listeners>) -> Self {
         Self {
             domain,
             context,
             server: None,
-            address: None,
-            addresses: Vec::new(),
+            address: listeners.and_then(Listeners::tcp),
+            addresses: listeners.map_or_else(Vec::new, |bound| bound.addresses().to_vec()),
             phase: None,
             relay: None,
             #[cfg(feature = "etcd")]
@@ -173,14 +178,16 @@ impl Node {
         self.domain.totals()
     }
 
+    /// Returns the lending side of a cluster member, while it is registered.
+    #[cfg(feature = "etcd")]
+    fn registration(&self) -> Option<member::RegisteredLender> {
+        self.member.as_ref()?.registration()
+    }
+
     /// Returns a histogram of how long debtors waited for this node's grants.
     pub(crate) fn waits(&self) -> Waits {
         #[cfg(feature = "etcd")]
-        if let Some(registration) = self
-            .member
-            .as_ref()
-            .and_then(|member| member.registration())
-        {
+        if let Some(registration) = self.registration() {
             return registration.domain.waits();
         }
         self.domain.waits()
@@ -205,11 +212,7 @@ impl Node {
         }
         let own = self.context.counted(&self.domain);
         #[cfg(feature = "etcd")]
-        if let Some(registration) = self
-            .member
-            .as_ref()
-            .and_then(|member| member.registration())
-        {
+        if let Some(registration) = self.registration() {
             let lender = registration.server.context.counted(&registration.domain);
             return crate::telemetry::publish(&[own, lender]);
         }
@@ -230,7 +233,7 @@ impl Node {
             return false;
         }
         let phase = self.phase.as_ref();
-        phase.is_none_or(|phase| matches!(*phase.borrow(), ClientPhase::Connected { .. }))
+        phase.is_none_or(|phase| phase.borrow().is_connected())
     }
 
     /// Stops denying client requests during shutdown. The requests instead wait for the server that
@@ -263,10 +266,8 @@ impl Node {
     /// however, the stop is clean only if no sessions remain.
     pub async fn shut_down_gracefully(&self, within: Duration) -> ShutdownReport {
         let started = Instant::now();
-        let mut report = self
-            .domain
-            .shut_down_gracefully(Scope::Everything, within)
-            .await;
+        let shutdown = self.domain.shut_down_gracefully(Scope::Everything, within);
+        let mut report = shutdown.await;
         if let Some(server) = self.server.as_ref().filter(|_| report.is_complete) {
             // Release pairs with the acquire in `Server::note_all_back`.
             server.is_shutdown_complete.store(true, Ordering::Release);
@@ -378,11 +379,7 @@ impl Node {
             objects.enforce_rules();
         }
         #[cfg(feature = "etcd")]
-        if let Some(registration) = self
-            .member
-            .as_ref()
-            .and_then(|member| member.registration())
-        {
+        if let Some(registration) = self.registration() {
             registration.server.enforce();
         }
         if let Some(server) = &self.server {
@@ -447,9 +444,8 @@ impl Node {
         self.context.wait_for_disconnect(STOPPING).await;
 
         executor.within(STOPPING, member.recording_ended()).await;
-        let _ = executor
-            .spawn_blocking(move || member.write_ledgers())
-            .await;
+        let write = move || member.write_ledgers();
+        let _ = executor.spawn_blocking(write).await;
         self.close_objects().await;
 
         StopReport {

@@ -348,9 +348,7 @@ impl Peer {
     /// Returns `true` if the other end of the current connection is on another machine.
     #[cfg(feature = "etcd")]
     pub(crate) fn is_remote(&self) -> bool {
-        let ends = self
-            .connection()
-            .and_then(|connection| connection.stream.ends());
+        let ends = self.connection().and_then(|open| open.stream.ends());
         ends.is_some_and(|(here, there)| there.ip() != here.ip() && !there.ip().is_loopback())
     }
 

@@ -25,6 +25,11 @@
 //! - The outcome of an object transaction is `committed`, `changed`, `fenced`, `busy`, `timeout`,
 //!   `too_many`, `rejected`, `forgotten` (too old to be remembered) or `read` (it changed nothing).
 
+#![expect(
+    clippy::cast_precision_loss,
+    reason = "gauges are floats, as in Prometheus"
+)]
+
 mod keys;
 pub mod names;
 #[cfg(feature = "opentelemetry")]
@@ -81,10 +86,8 @@ struct PublishedCounts {
 
 impl Observer for Telemetry {
     fn on_request(&self, subject: Subject<'_>, outcome: Outcome, waited: Duration) {
-        let Subject {
-            type_name, mode, ..
-        } = subject;
-        let key = key(&names::REQUESTS_TOTAL, [type_name, mode, outcome.name()]);
+        let labels = [subject.type_name, subject.mode, outcome.name()];
+        let key = key(&names::REQUESTS_TOTAL, labels);
         with_recorder(|recorder| recorder.register_counter(&key, &METADATA)).increment(1);
         if outcome == Outcome::Granted {
             record(&names::WAIT_SECONDS, subject, waited);
@@ -137,10 +140,6 @@ pub(crate) fn publish(parts: &[NodePart<'_>]) {
     for (name, totals) in all {
         set_gauges(name, &totals);
     }
-    #[expect(
-        clippy::cast_precision_loss,
-        reason = "the count is small enough for an `f64`"
-    )]
     gauge!(names::SESSIONS.name).set(sessions as f64);
 }
 
@@ -159,11 +158,7 @@ fn since(told: &mut u64, now: u64) -> u64 {
 }
 
 fn count(told: &mut PublishedCounts, now: &Totals, jeopardies: u64) {
-    let PublishedCounts {
-        totals: before,
-        jeopardies: jeopardies_before,
-        ..
-    } = told;
+    let before = &mut told.totals;
     let sent = now.recalls_sent.saturating_sub(before.recalls_sent);
     counter!(names::RECALLS_SENT_TOTAL.name).increment(sent);
     let received = now.recalls_received.saturating_sub(before.recalls_received);
@@ -176,7 +171,7 @@ fn count(told: &mut PublishedCounts, now: &Totals, jeopardies: u64) {
         let new = now.losses.count(why) - before.losses.count(why);
         counter!(names::LOST_TOTAL.name, REASON => why.name()).increment(new);
     }
-    counter!(names::JEOPARDIES_TOTAL.name).increment(since(jeopardies_before, jeopardies));
+    counter!(names::JEOPARDIES_TOTAL.name).increment(since(&mut told.jeopardies, jeopardies));
     *before = *now;
 }
 
@@ -191,10 +186,6 @@ fn add_gauges(sum: &mut Totals, more: &Totals) {
 
 /// Records the number of pending transactions on an object server, and the age of the oldest.
 #[cfg(feature = "objects")]
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "gauges are floats, as in Prometheus"
-)]
 pub(crate) fn set_transactions((pending, oldest): (usize, Duration)) {
     gauge!(names::TXN_OLDEST_PENDING_SECONDS.name).set(oldest.as_secs_f64());
     gauge!(names::TXN_PENDING.name).set(pending as f64);
@@ -221,10 +212,6 @@ pub(crate) fn count_transaction(outcome: &rm_txn::Outcome) {
     counter!(names::TXN_OUTCOMES_TOTAL.name, names::OUTCOME => outcome).increment(1);
 }
 
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "gauges are floats, as in Prometheus"
-)]
 fn set_gauges(name: &'static str, totals: &Totals) {
     let set = |metric: names::Metric, value: f64| gauge!(metric.name, TYPE => name).set(value);
     set(names::HOLDS, totals.holds as f64);

@@ -18,6 +18,7 @@ use rm_core::runtime::{Domain, GracefulShutdown};
 use rm_process::{ProcessLocal, Unpoisoned as _};
 
 use crate::context::NodeContext;
+use crate::peer::Peer;
 use crate::sys::executor::Threads;
 
 /// Maximum time by which the clients delay the exit.
@@ -108,12 +109,8 @@ fn leave_all(clients: &[(Arc<NodeContext>, Threads)], exiting_thread: usize, dea
     let has_thread = |(_, threads): &&(_, Threads)| *threads == Threads::Own;
     for (context, _) in clients.iter().filter(has_thread) {
         let peers = context.peers.all();
-        let is_delivered = || {
-            !peers
-                .iter()
-                .any(|peer| peer.is_open() && peer.has_unacknowledged())
-        };
-        wait_until(deadline, is_delivered);
+        let is_delivering = |peer: &Arc<Peer>| peer.is_open() && peer.has_unacknowledged();
+        wait_until(deadline, || !peers.iter().any(is_delivering));
     }
 }
 

@@ -284,10 +284,8 @@ impl RecordsState {
 impl RecordFile {
     fn write(&mut self, bytes: Vec<u8>, is_new_epoch: bool) -> io::Result<()> {
         // The path may only be out of reach, as after `chroot`, so a failure keeps the open file.
-        let restored = self
-            .is_missing()
-            .then(|| open_locked(&self.path).ok())
-            .flatten();
+        let reopened = self.is_missing().then(|| open_locked(&self.path));
+        let restored = reopened.and_then(Result::ok);
         let must_sync = is_new_epoch || restored.is_some();
         if let Some(lock) = restored {
             self.lock = lock;

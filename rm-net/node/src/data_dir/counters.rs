@@ -21,7 +21,6 @@ use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use rm_core::handover::history::MissingValues;
 use rm_core::id::{ResourceKey, TypeId};
@@ -29,6 +28,7 @@ use rm_protocol::cluster::SavedLedgers;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::sys::durable::{create_private, publish, staged};
+use crate::sys::inode::created;
 use crate::sys::os::file::inode;
 
 /// The resource type of counters, whose crate is optional.
@@ -180,9 +180,7 @@ fn versions(dir: &Path) -> io::Result<Vec<u64>> {
 
 /// Returns the first line of the list that is stored in `file`.
 fn header(file: &fs::Metadata) -> String {
-    let created = file.created().unwrap_or(SystemTime::UNIX_EPOCH);
-    let created = created.duration_since(SystemTime::UNIX_EPOCH);
-    let created = created.unwrap_or_default().as_nanos();
+    let created = created(file).unwrap_or_default().as_nanos();
     format!("counters 1 {} {created}\n", inode(file).number)
 }
 

@@ -73,10 +73,7 @@ impl LockedDir {
     /// Creates the directory if necessary, and locks it.
     pub(crate) fn take(path: FixedPath) -> Result<Self, StartError> {
         let dir = path.resolved();
-        let unusable = |source| StartError::DataDir {
-            path: path.given().into(),
-            source,
-        };
+        let unusable = super::unusable(path.given());
         os::file::require_inodes().map_err(unusable)?;
 
         // Sync the directory before creating the lock file, because a later start skips the sync if
@@ -166,10 +163,7 @@ fn create(dir: &Path) -> io::Result<()> {
             continue;
         };
         // The parent may be unreadable, or on a file system that has nothing to sync.
-        if !matches!(
-            error.kind(),
-            InvalidInput | PermissionDenied | ReadOnlyFilesystem
-        ) {
+        if ![InvalidInput, PermissionDenied, ReadOnlyFilesystem].contains(&error.kind()) {
             return Err(error);
         }
     }

@@ -14,6 +14,7 @@ use super::counters::CounterList;
 use super::{LOG_TARGET, LockedDir, STATE, first_epoch, minutes_since_2020, read};
 use crate::address::is_loopback;
 use crate::error::StartError;
+use crate::sys::clock::since_1970;
 use crate::transport::Address;
 
 /// What a server assumes if it has no record of its past.
@@ -263,6 +264,5 @@ impl Inheritance {
 }
 
 fn until_next_minute(now: SystemTime) -> Duration {
-    let since_1970 = now.duration_since(SystemTime::UNIX_EPOCH);
-    Duration::from_secs(60 - since_1970.unwrap_or_default().as_secs() % 60)
+    Duration::from_secs(60 - since_1970(now).as_secs() % 60)
 }

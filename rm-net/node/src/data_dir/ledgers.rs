@@ -13,7 +13,7 @@
 //! `rm.proto`), and a little-endian XXH3 checksum of the preceding bytes.
 
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use std::{fs, io};
 
 use rm_core::handover::history::MissingValues;
@@ -27,6 +27,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::directory::LockedDir;
 use super::{FORMAT, millis};
 use crate::sys::durable::{create_private, found, publish, stage_private, sync_dir};
+use crate::sys::inode::created;
 use crate::sys::os::file::inode;
 
 const LOG_TARGET: &str = "rm_net::store::ledgers";
@@ -68,11 +69,9 @@ struct SealIdentity {
 impl SealIdentity {
     fn of(path: &Path) -> io::Result<Self> {
         let file = fs::metadata(path)?;
-        let created = file.created().ok();
-        let created = created.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
         // Use the change time only as a fallback, because `chown` and `chmod` also update it.
         let changed = inode(&file).changed_nanos;
-        let created = created.and_then(|at| i128::try_from(at.as_nanos()).ok());
+        let created = created(&file).and_then(|at| i128::try_from(at.as_nanos()).ok());
         Ok(Self {
             inode: inode(&file).number,
             created_nanos: created.unwrap_or(changed),

@@ -13,6 +13,7 @@
     allow(dead_code, reason = "a standalone server only reads these files")
 )]
 
+use std::path::Path;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use std::{fs, io};
@@ -27,7 +28,9 @@ use serde::{Deserialize, Serialize};
 
 use super::directory::{LockIdentity, LockedDir};
 use super::ledgers::{self, SavedBy};
-use super::{FORMAT, STATE, check_lease, damaged, millis, minutes_since_2020, read, read_file};
+use super::{
+    FORMAT, STATE, check_lease, damaged, millis, minutes_since_2020, read, read_file, unusable,
+};
 use crate::error::StartError;
 use crate::sys::durable::{found, publish, stage_private};
 
@@ -92,7 +95,7 @@ fn read_registration(dir: &LockedDir) -> Result<Option<RegistrationFile>, StartE
 }
 
 /// Returns the last view that a member recorded in `dir`, if any.
-pub(super) fn seen_view(dir: &std::path::Path) -> Result<Option<SeenView>, StartError> {
+pub(super) fn seen_view(dir: &Path) -> Result<Option<SeenView>, StartError> {
     Ok(recorded_cluster(dir)?.map(|cluster| cluster.seen))
 }
 
@@ -105,9 +108,7 @@ pub(crate) struct RecordedCluster {
 }
 
 /// Returns the cluster that a member recorded in `dir`, if any. This call blocks.
-pub(crate) fn recorded_cluster(
-    dir: &std::path::Path,
-) -> Result<Option<RecordedCluster>, StartError> {
+pub(crate) fn recorded_cluster(dir: &Path) -> Result<Option<RecordedCluster>, StartError> {
     let path = dir.join(CLUSTER);
     let Some(bytes) = read_file(&path)? else {
         return Ok(None);
@@ -137,7 +138,7 @@ pub(super) fn remembered(
     }
     let path = dir.file(MEMBER);
     let written = found(fs::metadata(&path).and_then(|file| file.modified()));
-    let Some(written) = written.map_err(|source| StartError::DataDir { path, source })? else {
+    let Some(written) = written.map_err(unusable(&path))? else {
         return Ok(None);
     };
     Ok(Some(Remembered::Registration {
@@ -229,11 +230,7 @@ impl MemberDir {
         if remembered.is_none() {
             // Check that the directory is writable. Otherwise the member would join but never grant
             // a lock, because it must first record the cluster on disk.
-            let unusable = |source| StartError::DataDir {
-                path: given,
-                source,
-            };
-            stage_private(&dir.file(CLUSTER), b"\n").map_err(unusable)?;
+            stage_private(&dir.file(CLUSTER), b"\n").map_err(unusable(&given))?;
         }
 
         // Taking the ledgers removes their file, so every step that can fail comes first.
@@ -272,11 +269,8 @@ impl MemberDir {
         match saved {
             Some(saved) if saved.epoch.is_none() => {
                 let epoch = Some(self.standalone_epoch);
-                ledgers::save(
-                    &self.dir,
-                    SavedBy::Standalone,
-                    &SavedLedgers { epoch, ..saved },
-                );
+                let saved = SavedLedgers { epoch, ..saved };
+                ledgers::save(&self.dir, SavedBy::Standalone, &saved);
             }
             Some(saved) => ledgers::save(&self.dir, SavedBy::Member, &saved),
             None => {}

@@ -63,10 +63,8 @@ impl DataDirMonitor {
         let mut probe = self.probe();
         let age = probe.started.map_or(Duration::MAX, |it| it.elapsed());
         if probe.is_running && age >= PROBE_TIMEOUT {
-            return Some(format!(
-                "a write has not completed after {} s",
-                age.as_secs()
-            ));
+            let seconds = age.as_secs();
+            return Some(format!("a write has not completed after {seconds} s"));
         }
         if probe.is_running || age < PROBE_INTERVAL {
             return probe.error.clone();

@@ -15,25 +15,26 @@ use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use rm_core::access::Identity;
 use rm_core::driver::SavedDomain;
-use rm_core::id::{LoanId, PeerId, Stamp};
+use rm_core::id::{LoanId, PeerId};
 use rm_core::item::Item;
 use rm_core::time::Time;
 use rm_core::view::View;
-use rm_protocol::session::packet::{Body, Packet};
+use rm_protocol::session::packet::Body;
 use rm_protocol::session::{SavedSequences, SavedSession, Ticket};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::FORMAT;
 use super::directory::LockIdentity;
 use crate::sys::durable::found;
+use crate::sys::inode::created;
 use crate::sys::os;
 use crate::sys::os::file::{inode, private_options};
+use crate::transport::packets;
 
 /// Everything that a relay passes to its successor.
 #[derive(Debug)]
@@ -257,15 +258,13 @@ fn seal(file: &File, socket: &Path) -> io::Result<String> {
     if identity.boot_id.is_none() {
         return Err(io::Error::other("the system provides no boot ID"));
     }
-    let created = metadata.created().ok();
-    let created = created.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
-    let clock_offsets = os::process::clock_offsets();
-    Ok(serde_json::to_string(&(
+    let seal = (
         identity,
-        created,
+        created(&metadata),
         socket,
-        clock_offsets,
-    ))?)
+        os::process::clock_offsets(),
+    );
+    Ok(serde_json::to_string(&seal)?)
 }
 
 fn encode_proxy(proxy: SavedProxy) -> io::Result<Box<StoredProxy>> {
@@ -348,14 +347,8 @@ fn decode_item(bytes: Bytes) -> io::Result<Item> {
 }
 
 fn encode(body: Body) -> io::Result<Bytes> {
-    let packet = Packet {
-        epoch: 0,
-        stamp: Stamp(0),
-        wall_nanos: 0,
-        body,
-    };
     let mut bytes = BytesMut::new();
-    rm_wire::encode(&packet, &mut bytes).map_err(io::Error::other)?;
+    rm_wire::encode(&packets::bare(body), &mut bytes).map_err(io::Error::other)?;
     Ok(bytes.freeze())
 }
 

@@ -80,18 +80,14 @@ impl EtcdConnection {
         endpoint: &str,
         time_limit: Duration,
     ) -> Result<Self, CoordinatorError> {
-        let login = config.user.clone().map(|user| {
-            Arc::new(Login {
-                user,
-                token: Mutex::new(None),
-            })
-        });
+        let token = Mutex::new(None);
+        let login = config.user.clone().map(|user| Login { user, token });
         let mut connection = Self {
             channel,
             position: EtcdPosition::default(),
             endpoint: endpoint.into(),
             keys: KeyLayout::new(config.prefix.clone()),
-            login,
+            login: login.map(Arc::new),
             is_secure: config.has_tls(),
             timeout: time_limit,
         };
@@ -105,7 +101,7 @@ impl EtcdConnection {
         let header = answer.header.unwrap_or_default();
         Ok(EtcdPosition {
             cluster_id: header.cluster_id,
-            revision: u64::try_from(header.revision).unwrap_or(0),
+            revision: unsigned(header.revision),
             has_keys: answer.count > 0,
         })
     }
@@ -180,27 +176,20 @@ impl EtcdConnection {
         transaction: &Transaction,
         lease: i64,
     ) -> Result<Answer, CoordinatorError> {
+        let Transaction { compares, changes } = transaction;
+        let success = changes.iter().map(|change| self.change(change, lease));
         let request = pb::TxnRequest {
-            compare: transaction
-                .compares
+            compare: compares
                 .iter()
-                .map(|it| self.compare(it))
+                .map(|compare| self.compare(compare))
                 .collect(),
-            success: transaction
-                .changes
-                .iter()
-                .map(|it| self.change(it, lease))
-                .collect(),
+            success: success.collect(),
         };
-
         let answer: pb::TxnResponse = self.call(TXN, request).await?;
-        let revision = answer.header.map_or(0, |header| header.revision);
-        Ok(if answer.succeeded {
-            Answer::Done {
-                revision: u64::try_from(revision).unwrap_or(0),
-            }
-        } else {
-            Answer::Refused
+        let revision = unsigned(answer.header.map_or(0, |header| header.revision));
+        Ok(match answer.succeeded {
+            true => Answer::Done { revision },
+            false => Answer::Refused,
         })
     }
 
@@ -262,7 +251,7 @@ impl EtcdConnection {
         let create = pb::WatchCreateRequest {
             key: self.keys.begin().into(),
             range_end: self.keys.end().into(),
-            start_revision: i64::try_from(from).unwrap_or(i64::MAX),
+            start_revision: signed(from),
         };
         let create = pb::watch_request::RequestUnion::CreateRequest(create);
         let request = pb::WatchRequest {
@@ -355,9 +344,7 @@ impl EtcdConnection {
         request.set_timeout(self.request_limit());
         let path = PathAndQuery::from_static(path);
         let codec = ProstCodec::<A, B>::default();
-        grpc.unary(request, path, codec)
-            .await
-            .map(tonic::Response::into_inner)
+        Ok(grpc.unary(request, path, codec).await?.into_inner())
     }
 
     async fn stream<A, B>(
@@ -376,18 +363,14 @@ impl EtcdConnection {
         require_leader(&mut request);
         let path = PathAndQuery::from_static(path);
         let codec = ProstCodec::<A, B>::default();
-        grpc.streaming(request, path, codec)
-            .await
-            .map(tonic::Response::into_inner)
+        Ok(grpc.streaming(request, path, codec).await?.into_inner())
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        let token = self.login.as_ref().and_then(|login| {
-            let token = login.token.lock();
-            token.unpoisoned().clone()
-        });
-        if let Some(token) = token {
+        if let Some(login) = &self.login
+            && let Some(token) = login.token.lock().unpoisoned().clone()
+        {
             request.metadata_mut().insert("token", token);
         }
         request
@@ -466,10 +449,8 @@ impl EtcdConnection {
             _ => {
                 let text = chain(status.message(), status.source());
                 if is_tls_error(&text) {
-                    CoordinatorError::Tls {
-                        endpoint,
-                        what: in_plain_words(&text),
-                    }
+                    let what = in_plain_words(&text);
+                    CoordinatorError::Tls { endpoint, what }
                 } else if self.is_secure && text.contains("closed") {
                     // A server rejects a client certificate after the handshake by closing the
                     // connection without an error message.
@@ -498,6 +479,10 @@ fn signed(revision: u64) -> i64 {
     i64::try_from(revision).unwrap_or(i64::MAX)
 }
 
+pub(super) fn unsigned(revision: i64) -> u64 {
+    u64::try_from(revision).unwrap_or(0)
+}
+
 /// Returns `true` if the request may succeed with a new auth token.
 fn is_token_error(status: &Status) -> bool {
     let about = [
@@ -509,10 +494,8 @@ fn is_token_error(status: &Status) -> bool {
 }
 
 pub(super) fn unreachable(endpoint: &str, what: String) -> CoordinatorError {
-    CoordinatorError::Unreachable {
-        endpoint: endpoint.into(),
-        what,
-    }
+    let endpoint = endpoint.into();
+    CoordinatorError::Unreachable { endpoint, what }
 }
 
 pub(super) fn reach_error(endpoint: &str, url: &str, error: &dyn Error) -> CoordinatorError {

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::generated::ResponseHeader;
 use super::value::{FORMAT, from_json, to_json};
+use crate::sys::clock::since_1970;
 
 /// How far the reader's wall clock may be behind the writer's.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
@@ -47,11 +48,6 @@ pub(super) fn remaining(value: &[u8], now: SystemTime, header: ResponseHeader) -
     let written = Duration::from_secs(value.unix_seconds);
     let age = (since_1970(now) + CLOCK_TOLERANCE).checked_sub(written)?;
     CONFIRMATION_LIMIT.checked_sub(age)
-}
-
-fn since_1970(time: SystemTime) -> Duration {
-    let since = time.duration_since(SystemTime::UNIX_EPOCH);
-    since.unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -9,9 +9,10 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use rm_core::id::Stamp;
 use rm_core::time::Time;
-use rm_protocol::session::packet::{Body, Packet};
+use rm_protocol::session::packet::Body;
+
+use crate::transport::packets;
 
 /// Maximum size of a batch, which is below etcd's default request limit. Further messages are
 /// dropped until the batch has been written.
@@ -40,14 +41,8 @@ impl DetourQueue {
         if std::mem::replace(&mut self.from, from) != from {
             self.batch.clear();
         }
-        let packet = Packet {
-            epoch: 0,
-            stamp: Stamp(0),
-            wall_nanos: 0,
-            body,
-        };
         let mut bytes = BytesMut::new();
-        if rm_wire::encode(&packet, &mut bytes).is_ok()
+        if rm_wire::encode(&packets::bare(body), &mut bytes).is_ok()
             && self.batch.len() + ENTRY_HEAD_BYTES + bytes.len() <= BATCH_BYTES_MAX
         {
             self.batch.put_u64(to);

@@ -243,12 +243,8 @@ impl EtcdAttempt<'_> {
     async fn by_name(&self, lookup_limit: Duration) -> Result<EtcdConnection, CoordinatorError> {
         let address = address_of(self.endpoint);
         let routes = timeout(lookup_limit, Transport::default().routes_to(address)).await;
-        let routes = routes.map_err(|_| {
-            unreachable(
-                self.endpoint,
-                Transport::describe_timeout(address, lookup_limit),
-            )
-        })?;
+        let late = || Transport::describe_timeout(address, lookup_limit);
+        let routes = routes.map_err(|_| unreachable(self.endpoint, late()))?;
         let is_refusal =
             |it: &CoordinatorError| !matches!(it, CoordinatorError::Unreachable { .. });
         Transport::first_route(address, routes, |route| self.over(route), is_refusal).await
@@ -257,10 +253,8 @@ impl EtcdAttempt<'_> {
     async fn over(&self, route: Transport) -> Result<EtcdConnection, CoordinatorError> {
         let (endpoint, url) = (self.endpoint, self.config.url(self.endpoint)?);
         let bad = |error: tonic::transport::Error| reach_error(endpoint, &url, &error);
-        let name = Endpoint::from_shared(url.clone())
-            .map_err(bad)?
-            .uri()
-            .clone();
+        let origin = Endpoint::from_shared(url.clone()).map_err(bad)?;
+        let name = origin.uri().clone();
         #[cfg(feature = "rustls")]
         let connector = EtcdConnector::new(self.config, endpoint, &name)?;
 

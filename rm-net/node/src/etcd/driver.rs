@@ -450,12 +450,8 @@ impl EtcdDriver {
     async fn run(mut self) {
         let mut failures = 0;
         loop {
-            let connecting = open(
-                &mut self.client,
-                self.replacement.take(),
-                self.lease,
-                self.clean_up,
-            );
+            let replacement = self.replacement.take();
+            let connecting = open(&mut self.client, replacement, self.lease, self.clean_up);
             let Some(opened) = attend(&mut self.core, &mut self.inbox, connecting).await else {
                 break;
             };
@@ -481,12 +477,9 @@ impl EtcdDriver {
             self.core.on_problem(error);
             failures += 1;
             let pause = sleep(self.pause(failures));
-            if attend(&mut self.core, &mut self.inbox, pause)
-                .await
-                .is_none()
-            {
+            let Some(()) = attend(&mut self.core, &mut self.inbox, pause).await else {
                 break;
-            }
+            };
         }
 
         self.core.connected = false;
@@ -515,6 +508,7 @@ impl EtcdDriver {
         self.core.connected = true;
         self.core.detours = DetourQueue::default();
 
+        let keep_alive_every = self.clean_up / 3;
         let mut session = EtcdSession {
             connection: opened.connection,
             lease: opened.lease,
@@ -523,21 +517,16 @@ impl EtcdDriver {
             tickets: BTreeMap::new(),
             counter: 0,
             sent_before_answer: 0,
-            keep_alive_at: Instant::now() + self.clean_up / 3,
+            keep_alive_at: Instant::now() + keep_alive_every,
             echo: None,
             client: self.client.clone(),
             unanswered_since: None,
             hedge: TaskSet::default(),
             replacement: None,
         };
-        let outcome = session
-            .go_on(
-                &mut self.core,
-                &mut self.inbox,
-                opened.watch,
-                self.clean_up / 3,
-            )
-            .await;
+        let (core, inbox) = (&mut self.core, &mut self.inbox);
+        let served = session.go_on(core, inbox, opened.watch, keep_alive_every);
+        let outcome = served.await;
 
         // Record the last revision before reconnecting, so that an older copy of etcd is detected.
         self.client.on_snapshot(session.mirror.snapshot());

@@ -30,6 +30,7 @@ use rm_core::lease::LeaseTerms;
 use rm_core::view::{Ancestors, Member, MemberState, View};
 use rm_protocol::coordination::{Record, RecordState};
 use rm_protocol::session::packet::Release;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{escape, unescape};
@@ -214,10 +215,10 @@ pub fn to_record(value: &[u8]) -> Result<Record, String> {
 /// Checks that `lease` can be stored without rounding.
 pub(super) fn check_lease(lease: LeaseTerms) -> Result<(), CoordinatorError> {
     let length = lease.length();
-    let is_whole = length.subsec_nanos().is_multiple_of(1_000_000);
-    is_whole
-        .then_some(())
-        .ok_or(CoordinatorError::LeaseGrain(length))
+    match length.subsec_nanos() % 1_000_000 {
+        0 => Ok(()),
+        _ => Err(CoordinatorError::LeaseGrain(length)),
+    }
 }
 
 fn millis(lease: LeaseTerms) -> u64 {
@@ -229,10 +230,7 @@ pub(super) fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("strings and numbers always serialize")
 }
 
-pub(super) fn from_json<T: for<'de> Deserialize<'de>>(
-    value: &[u8],
-    newest: u32,
-) -> Result<T, String> {
+pub(super) fn from_json<T: DeserializeOwned>(value: &[u8], newest: u32) -> Result<T, String> {
     if value.len() > VALUE_BYTES_MAX {
         return Err(format!("it is too large ({} bytes)", value.len()));
     }

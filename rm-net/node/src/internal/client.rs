@@ -42,10 +42,8 @@ impl ClientExt for Client {
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
-        self.sessions("run_in_background")
-            .context
-            .executor
-            .run(future)
+        let context = &self.sessions("run_in_background").context;
+        context.executor.run(future)
     }
 
     fn promise(&self, type_id: TypeId, key: ResourceKey) -> Promise {
@@ -55,10 +53,8 @@ impl ClientExt for Client {
     }
 
     fn on_warning(&self, listener: impl Fn(String) + Send + Sync + 'static) -> Vec<String> {
-        self.sessions("on_warning")
-            .context
-            .warnings
-            .listen(Arc::new(listener))
+        let context = &self.sessions("on_warning").context;
+        context.warnings.listen(Arc::new(listener))
     }
 
     fn boot(&self) -> Boot {
@@ -66,8 +62,7 @@ impl ClientExt for Client {
     }
 
     fn describe_unreachable_root(&self, type_id: TypeId, key: &ResourceKey) -> Option<String> {
-        self.sessions("describe_unreachable_root")
-            .cluster
-            .describe_unreachable_root(type_id, key)
+        let cluster = &self.sessions("describe_unreachable_root").cluster;
+        cluster.describe_unreachable_root(type_id, key)
     }
 }

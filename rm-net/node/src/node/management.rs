@@ -79,7 +79,7 @@ impl Node {
     /// Returns `true` if this node is a cluster member that grants at least part of its share.
     pub(crate) fn is_granting_member(&self) -> bool {
         #[cfg(feature = "etcd")]
-        if let Some(registration) = self.member.as_ref().and_then(|it| it.registration()) {
+        if let Some(registration) = self.registration() {
             let (lender, now) = (registration.server.lender(), self.context.now());
             return lender.is_some_and(|lender| lender.is_granting(now));
         }

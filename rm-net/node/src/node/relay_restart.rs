@@ -161,10 +161,9 @@ fn save(domain: &Domain, cluster: &ClusterSessions, peers: &[Arc<Peer>]) -> Opti
 
     let (mut creditors, mut debtors) = (Vec::new(), Vec::new());
     for peer in peers.iter().filter(|it| context.peers.get(it.id).is_some()) {
-        let side = if peer.is_creditor() {
-            &mut debtors
-        } else {
-            &mut creditors
+        let side = match peer.is_creditor() {
+            true => &mut debtors,
+            false => &mut creditors,
         };
         side.push(SavedPeer {
             id: peer.id,

@@ -101,27 +101,21 @@ impl ObjectServerLink {
 
     /// Waits in FIFO order until the connection has capacity for a request. The wait counts against
     /// the transaction's timeout. Returns `None` if the connection ends. Cancel safe.
-    pub(super) async fn reserve(&self, mut query: Question) -> Option<ReservedRequest> {
-        let weight = RequestWeight::of(&query);
+    pub(super) async fn reserve(&self, mut question: Question) -> Option<ReservedRequest> {
+        let weight = RequestWeight::of(&question);
         if weight.lane == RequestLane::Control {
             // Control requests (aborting a transaction or confirming its locks) need no permit.
             // Each belongs to a transaction, so the limit on transactions also bounds their number.
             let slot = None;
-            return Some(ReservedRequest {
-                question: query,
-                slot,
-            });
+            return Some(ReservedRequest { question, slot });
         }
         let (lane, began) = (self.waiting.lanes.of(weight.lane), Instant::now());
         let slot = Some(lane.acquire_many_owned(weight.request).await.ok()?);
-        if let Question::Run(run) = &mut query {
+        if let Question::Run(run) = &mut question {
             let waited = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
             run.within_nanos = run.within_nanos.saturating_sub(waited).max(1);
         }
-        Some(ReservedRequest {
-            question: query,
-            slot,
-        })
+        Some(ReservedRequest { question, slot })
     }
 
     /// Sends a request and returns the answer, like [`ask`](Self::ask).
@@ -132,10 +126,7 @@ impl ObjectServerLink {
             // and all other requests would lose their answers.
             let text =
                 format!("the request has {bytes} bytes: at most {FRAME_BYTES_MAX} are allowed");
-            return Some(Answer::Failure(wire::failure(
-                pb::failure::Code::Invalid,
-                text,
-            )));
+            return Some(wire::failed(pb::failure::Code::Invalid, text));
         }
         self.enqueue(request)?.await.ok()
     }
@@ -149,13 +140,11 @@ impl ObjectServerLink {
             _slot: request.slot,
         };
         lock(&self.waiting.askers).as_mut()?.insert(number, open);
-        let query = Some(request.question);
+        let question = Some(request.question);
+        let request = Said::Request(pb::Request { number, question });
         // Flow control admits far fewer requests than the send queue can hold, so this fails only
         // if the connection has ended.
-        if !self.send_queue.say(Said::Request(pb::Request {
-            number,
-            question: query,
-        })) {
+        if !self.send_queue.say(request) {
             lock(&self.waiting.askers).as_mut()?.remove(&number);
             return None;
         }
@@ -164,11 +153,8 @@ impl ObjectServerLink {
 
     /// Asks the server to abort a transaction, without waiting for the answer.
     pub(super) fn withdraw(&self, id: TransactionId) {
-        let (query, slot) = (Question::Withdraw(wire::id_out(id)), None);
-        drop(self.enqueue(ReservedRequest {
-            question: query,
-            slot,
-        }));
+        let (question, slot) = (Question::Withdraw(wire::id_out(id)), None);
+        drop(self.enqueue(ReservedRequest { question, slot }));
     }
 
     fn is_open(&self) -> bool {
@@ -229,9 +215,7 @@ impl ObjectClient {
         let now = stamp_now().as_nanos();
         let later = |last: u64| Some(now.max(last + 1));
         // `Relaxed` is enough, because the timestamp only has to be unique.
-        let last = self
-            .stamp
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, later);
+        let last = (self.stamp).fetch_update(Ordering::Relaxed, Ordering::Relaxed, later);
         let stamp = last.map_or(now, |last| now.max(last + 1));
         TransactionId {
             stamp,
@@ -266,11 +250,7 @@ impl ObjectClient {
         if let Some(link) = open() {
             return Ok(link);
         }
-        let turn = lock(&self.known)
-            .turns
-            .entry(node.into())
-            .or_default()
-            .clone();
+        let turn = Arc::clone(lock(&self.known).turns.entry(node.into()).or_default());
         let _turn = turn.lock().await;
         if let Some(link) = open() {
             return Ok(link);
@@ -297,8 +277,7 @@ impl ObjectClient {
             }
             let address = lock(&self.known).addresses.get(node).cloned();
             let Some(address) = address else {
-                let known: Vec<_> = lock(&self.known).addresses.keys().cloned().collect();
-                let known = known.join(", ");
+                let known = self.nodes().join(", ");
                 last = Some(format!(
                     "it is not known to '{}': add it with --object-servers {node}=HOST:PORT \
                      (known: {known})",
@@ -352,12 +331,8 @@ impl ObjectClient {
     async fn call(self: &Arc<Self>, address: &str) -> Result<Arc<ObjectServerLink>, String> {
         let dialing = connection::dial(&self.transport, address);
         let opened = timeout(DIAL_TIMEOUT, dialing).await;
-        let opened = opened.map_err(|_| {
-            format!(
-                "{address}: {}",
-                Transport::describe_timeout(address, DIAL_TIMEOUT)
-            )
-        })?;
+        let late = || Transport::describe_timeout(address, DIAL_TIMEOUT);
+        let opened = opened.map_err(|_| format!("{address}: {}", late()))?;
         let opened = opened.map_err(|error| error.to_string())?;
         let (send_queue, inlet) = send_queue(SEND_QUEUE_MAX);
         let waiting = Arc::new(OpenRequests {

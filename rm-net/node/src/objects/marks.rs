@@ -68,10 +68,8 @@ impl Client {
         let listing = async move {
             let (mut marks, mut find) = (Vec::new(), pb::Find::default());
             loop {
-                let page = match objects
-                    .ask_one(&node, Question::Marks(find.clone()))
-                    .await?
-                {
+                let query = Question::Marks(find.clone());
+                let page = match objects.ask_one(&node, query).await? {
                     Answer::Values(page) => page.values,
                     Answer::Failure(failure) => return Err(CommitError::of(failure)),
                     _ => return Err(CommitError::unexpected_answer()),

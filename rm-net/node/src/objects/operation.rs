@@ -97,14 +97,9 @@ impl Operation {
         if self.client.is_inherited() {
             return false;
         }
-        let is_in_time = self
-            .deadline
-            .is_none_or(|deadline| Instant::now() < deadline);
+        let is_in_time = self.deadline.is_none_or(|end| Instant::now() < end);
         let locks = self.locks();
-        is_in_time
-            && locks
-                .as_ref()
-                .is_some_and(|locks| locks.guards().is_valid())
+        is_in_time && matches!(&*locks, Some(locks) if locks.guards().is_valid())
     }
 
     /// Returns how much longer the operation remains valid if its leases are not renewed, or `None`
@@ -115,9 +110,7 @@ impl Operation {
             return Some(Duration::ZERO);
         }
         let now = Instant::now();
-        let left = self
-            .deadline
-            .map(|deadline| deadline.saturating_duration_since(now));
+        let left = self.deadline.map(|end| end.saturating_duration_since(now));
         let lease = match &*self.locks() {
             Some(locks) => locks.guards().valid_for(),
             None => Some(Duration::ZERO),

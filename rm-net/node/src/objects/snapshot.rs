@@ -121,9 +121,8 @@ impl Snapshot {
         for _ in 0..=READ_ATTEMPTS_MAX {
             let (seen, rounds) = self.read_once(&by_node).await?;
             let repeats = |(server, round): (&ServerId, &ReadRound)| {
-                former
-                    .get(server)
-                    .is_some_and(|former| round.repeats(former))
+                let former = former.get(server);
+                former.is_some_and(|former| round.repeats(former))
             };
             if by_node.len() <= 1 || rounds.iter().all(repeats) {
                 return self.in_order(seen);
@@ -168,19 +167,13 @@ impl Snapshot {
         while let Some(answer) = asked.join_next().await {
             let (server, answer) = answer.map_err(|_| CommitError::unexpected_answer())??;
             match answer {
-                Answer::Values(pb::Values {
-                    values,
-                    last_deletion,
-                }) => {
-                    let versions = values.iter().map(|seen| seen.version).collect();
-                    rounds.insert(
-                        server,
-                        ReadRound {
-                            versions,
-                            last_deletion,
-                        },
-                    );
-                    let seen = seen_in(values)?.into_iter();
+                Answer::Values(read) => {
+                    let round = ReadRound {
+                        versions: read.values.iter().map(|seen| seen.version).collect(),
+                        last_deletion: read.last_deletion,
+                    };
+                    rounds.insert(server, round);
+                    let seen = seen_in(read.values)?.into_iter();
                     all.extend(seen.map(|seen| (seen.object.clone(), seen)));
                 }
                 Answer::Failure(failure) => return Err(CommitError::of(failure)),
@@ -192,12 +185,9 @@ impl Snapshot {
 
     /// Returns the objects in the order in which they were requested.
     fn in_order(&self, seen: BTreeMap<Object, Seen>) -> Result<Vec<Seen>, CommitError> {
-        let one = |object: &Object| {
-            seen.get(object)
-                .cloned()
-                .ok_or_else(CommitError::unexpected_answer)
-        };
-        self.objects.iter().map(one).collect()
+        let ordered = self.objects.iter().map(|object| seen.get(object).cloned());
+        let ordered: Option<_> = ordered.collect();
+        ordered.ok_or_else(CommitError::unexpected_answer)
     }
 }
 
@@ -220,14 +210,13 @@ impl IntoFuture for Snapshot {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let executor = self.client.executor.clone();
-            let looked = executor
-                .run(async move {
-                    match timeout(self.timeout, self.read_consistent()).await {
-                        Ok(seen) => seen,
-                        Err(_) => Err(self.explain_timeout().await),
-                    }
-                })
-                .await;
+            let read = async move {
+                match timeout(self.timeout, self.read_consistent()).await {
+                    Ok(seen) => seen,
+                    Err(_) => Err(self.explain_timeout().await),
+                }
+            };
+            let looked = executor.run(read).await;
             looked.unwrap_or_else(|error| Err(CommitError::not_run(&executor, &error)))
         })
     }

@@ -246,17 +246,12 @@ impl ObjectTransaction {
 
     /// Makes the transaction commit only while `operation` holds its entities, like
     /// [`under_guard`](Self::under_guard).
-    pub fn under_operation(self, operation: &NamedOperation) -> Self {
+    pub fn under_operation(mut self, operation: &NamedOperation) -> Self {
         let tokens = operation.tokens();
-        let is_over = tokens.is_empty();
-        let all = tokens.into_iter();
-        let under = all.fold(self, |under, (name, token)| {
+        self.is_operation_over |= tokens.is_empty();
+        tokens.into_iter().fold(self, |under, (name, token)| {
             under.under_hold(Hold::new(RwLockType::ID, name, token).issued_by(operation.client()))
-        });
-        Self {
-            is_operation_over: under.is_operation_over || is_over,
-            ..under
-        }
+        })
     }
 
     /// Makes the server of `object` the transaction coordinator. The default is the server of the
@@ -418,11 +413,8 @@ impl ObjectTransaction {
 
     /// Returns the name of the object server that decides the transaction.
     fn coordinator_node(&self) -> Arc<str> {
-        let first = self
-            .steps
-            .keys()
-            .next()
-            .expect("a validated transaction has at least one step");
+        let first = self.steps.keys().next();
+        let first = first.expect("a validated transaction has at least one step");
         Arc::clone(self.coordinator.as_ref().unwrap_or(first))
     }
 }

@@ -11,6 +11,9 @@ use rm_txn::{
 };
 use thiserror::Error;
 
+use self::pb::failure::Code;
+use self::pb::response::Answer;
+
 #[rustfmt::skip]
 #[allow(
     clippy::all,
@@ -198,7 +201,7 @@ pub(crate) fn values_out(seen: &[Seen], names: &BTreeMap<ServerId, String>) -> p
     }
 }
 
-pub(crate) fn failure(code: pb::failure::Code, text: impl Into<String>) -> pb::Failure {
+pub(crate) fn failure(code: Code, text: impl Into<String>) -> pb::Failure {
     pb::Failure {
         code: code.into(),
         text: text.into(),
@@ -206,8 +209,12 @@ pub(crate) fn failure(code: pb::failure::Code, text: impl Into<String>) -> pb::F
     }
 }
 
+/// Returns the answer to a request that has failed.
+pub(crate) fn failed(code: Code, text: impl Into<String>) -> Answer {
+    Answer::Failure(failure(code, text))
+}
+
 pub(crate) fn refusal_out(refusal: &Refusal) -> pb::Failure {
-    use pb::failure::Code;
     let text = refusal.to_string();
     let about = |code, server: &ServerId, key: &Key, number: u64| pb::Failure {
         home: server_id_out(*server),
@@ -220,16 +227,8 @@ pub(crate) fn refusal_out(refusal: &Refusal) -> pb::Failure {
         ..failure(code, text.clone())
     };
     match refusal {
-        Refusal::Changed {
-            home: server,
-            key,
-            version,
-        } => about(Code::Changed, server, key, *version),
-        Refusal::Fenced {
-            home: server,
-            key,
-            mark,
-        } => about(Code::Fenced, server, key, *mark),
+        Refusal::Changed { home, key, version } => about(Code::Changed, home, key, *version),
+        Refusal::Fenced { home, key, mark } => about(Code::Fenced, home, key, *mark),
         Refusal::Busy { by } => behind(Code::Busy, by),
         Refusal::Withdrawn { by } => behind(Code::Withdrawn, by),
         Refusal::TooMany => failure(Code::TooMany, text),
@@ -239,7 +238,6 @@ pub(crate) fn refusal_out(refusal: &Refusal) -> pb::Failure {
 }
 
 pub(crate) fn refusal_in(failure: pb::Failure) -> Result<Refusal, BadFrame> {
-    use pb::failure::Code;
     let by = failure.by.as_ref().map(id_in);
     Ok(match failure.code() {
         Code::Changed => Refusal::Changed {

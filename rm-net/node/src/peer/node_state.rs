@@ -129,9 +129,8 @@ impl SharedNodeState {
     pub(crate) async fn adopted(&self, epoch: u32) {
         let mut adopted = self.adopted.subscribe();
         // This cannot fail, because `self` owns the sender.
-        let _ = adopted
-            .wait_for(|adopted| adopted.is_none_or(|adopted| adopted >= epoch))
-            .await;
+        let is_adopted = |adopted: &Option<u32>| adopted.is_none_or(|adopted| adopted >= epoch);
+        let _ = adopted.wait_for(is_adopted).await;
     }
 
     /// Sets the current cluster view. Each debtor receives the view before any packet from the
@@ -199,10 +198,8 @@ impl SharedNodeState {
         }
 
         let longest = LeaseTerms::wait(terms.length());
-        match self
-            .domain()
-            .map(|domain| Driver::of(&domain).lease_for(debtor.id, longest))
-        {
+        let lease = |domain| Driver::of(&domain).lease_for(debtor.id, longest);
+        match self.domain().map(lease) {
             Some(None) => Membership::Good,
             Some(Some(duration)) => Membership::Within(duration),
             // The domain is no longer used, so the node is stopping.

@@ -78,9 +78,8 @@ impl Peer {
             return Duration::MAX;
         };
 
-        let is_overdue = state
-            .unanswered_since
-            .is_some_and(|at| now.since(at) >= ANSWER_TIME);
+        let waited = state.unanswered_since.map(|at| now.since(at));
+        let is_overdue = waited.is_some_and(|waited| waited >= ANSWER_TIME);
         match session.silent_for(now) {
             silence if is_overdue || silence == Duration::MAX => silence,
             _ => Duration::ZERO,

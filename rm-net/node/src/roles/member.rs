@@ -185,10 +185,9 @@ impl Driver {
         let Membership { client, label, .. } = &*membership;
 
         // A member that restarts with the same label usually regains its seat, and so its shards.
-        let identity = if label.is_empty() {
-            client.name()
-        } else {
-            label
+        let identity = match label.as_str() {
+            "" => client.name(),
+            label => label,
         };
         let key = xxh3_64(identity.as_bytes());
         loop {
@@ -333,10 +332,8 @@ fn check_shards(seats: &[Seat], seat: Option<usize>, own: usize) -> Result<(), R
         }
     }
 
-    match votes
-        .into_iter()
-        .max_by_key(|&(shards, count)| (count, shards))
-    {
+    let votes = votes.into_iter();
+    match votes.max_by_key(|&(shards, count)| (count, shards)) {
         Some((group, _)) if group != own => Err(RoleError::ShardMismatch { own, group }),
         Some(_) | None => Ok(()),
     }

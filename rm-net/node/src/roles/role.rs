@@ -75,11 +75,8 @@ impl Role {
         let lock = self.client.rw_lock(&self.name);
         let request = |lock: &RwLock| lock.write_owned().label(label).standby();
         let guard = acquire(&self.client, &lock, request).await;
-        none_if_closed(
-            guard
-                .map(|guard| self.begin_term(guard, label))
-                .map_err(Into::into),
-        )
+        let term = guard.map(|guard| self.begin_term(guard, label));
+        none_if_closed(term.map_err(Into::into))
     }
 
     /// Announces the holder of `guard` for as long as it holds the role.

@@ -193,9 +193,8 @@ impl Follower {
 
     /// Returns the latest announcement among the blockers of the bell.
     fn identify(&self, blockers: &[Holder], departed: Option<u64>) -> Option<Announcement> {
-        let announcements = blockers
-            .iter()
-            .filter_map(|it| Announcement::parse(&it.label));
+        let labels = blockers.iter().map(|blocker| blocker.label.as_str());
+        let announcements = labels.filter_map(Announcement::parse);
         let latest = announcements.max_by_key(|it| it.peer.fence);
 
         // An anonymous blocker of a vacant seat is usually the holder that has just departed.

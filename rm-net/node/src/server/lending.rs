@@ -43,10 +43,8 @@ impl Server {
         let Some(mut lender) = self.lender() else {
             return Adopted::Known;
         };
-        if lender
-            .view()
-            .is_some_and(|known| known.epoch() >= view.epoch())
-        {
+        let known = lender.view();
+        if known.is_some_and(|known| known.epoch() >= view.epoch()) {
             return Adopted::Known;
         }
 
@@ -107,11 +105,8 @@ impl Server {
     fn freeze_lease(&self, peer: PeerId) -> Option<Frozen> {
         let peer = self.context.peers.get(peer)?;
         let until = peer.take_back_at()?;
-        let incarnation = peer.incarnation;
-        Some(Frozen {
-            party: incarnation,
-            until,
-        })
+        let party = peer.incarnation;
+        Some(Frozen { party, until })
     }
 
     /// Answers a debtor's request to renew its orphaned loans, if the lender agrees.
@@ -180,11 +175,9 @@ impl Server {
                 self.send_to_member(to, route, report);
             }
 
-            let left = due
-                .map_or(SLEEP_MAX, |due| due.since(self.context.now()))
-                .min(SLEEP_MAX);
+            let left = due.map_or(SLEEP_MAX, |due| due.since(self.context.now()));
             tokio::select! {
-                () = tokio::time::sleep(left) => {}
+                () = tokio::time::sleep(left.min(SLEEP_MAX)) => {}
                 () = self.context.lender_changed.notified() => {}
                 () = self.context.ended.cancelled() => return,
             }

@@ -21,9 +21,8 @@ impl Server {
     pub(super) fn note(self: &Arc<Self>, change: impl FnOnce(&mut LoanNotes) + Send + 'static) {
         if self.role == NodeRole::Standalone {
             let server = Arc::clone(self);
-            self.context
-                .executor
-                .spawn_blocking(move || change(&mut server.notes()));
+            let executor = &self.context.executor;
+            executor.spawn_blocking(move || change(&mut server.notes()));
         }
     }
 

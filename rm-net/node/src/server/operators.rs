@@ -174,11 +174,10 @@ fn node_state(lender: &Lender, now: Time) -> NodeState {
 }
 
 fn name_in(view: Option<&View>, id: RootId) -> String {
-    let member = view.and_then(|view| view.member(id));
-    member.map_or_else(
-        || id.to_string(),
-        |member| String::from_utf8_lossy(&member.name).into_owned(),
-    )
+    match view.and_then(|view| view.member(id)) {
+        Some(member) => String::from_utf8_lossy(&member.name).into_owned(),
+        None => id.to_string(),
+    }
 }
 
 /// Checks the data directory and the object database, if the node has them. This call blocks.

@@ -6,6 +6,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_core::access::Forbidden;
 use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::id::{NodeId, PeerId, ResourceKey, TypeId};
@@ -51,9 +52,7 @@ impl Server {
             let answer = match server.check_query(&asker, &query) {
                 Ok(()) if is_long(&query) => server.answer_on_blocking_thread(&asker, query).await,
                 Ok(()) => server.answer(Some(&asker), query).await,
-                Err(why) => Answer::NotAllowed {
-                    text: why.to_string(),
-                },
+                Err(why) => not_allowed(&why),
             };
             server.redact(&asker, answer)
         });
@@ -93,9 +92,7 @@ impl Server {
                 key: key.clone(),
             };
             if let Err(why) = server.check_query(&asker, &show) {
-                return Answer::NotAllowed {
-                    text: why.to_string(),
-                };
+                return not_allowed(&why);
             }
             let Some(domain) = server.context.domain() else {
                 return Answer::Unknown;
@@ -187,13 +184,8 @@ impl Server {
         // time, so that a paused one cannot make this node miss the deadline of its creditor.
         let waiters = self.waiters_to_ask(domain, &merged.view, &debtors.peers);
         let namesakes = Namesakes::among(debtors.peers.iter().chain(&waiters));
-        let mut round = Round::begin(
-            &self.context,
-            &waiters,
-            &merged.view,
-            Holders::All,
-            timeout / 2,
-        );
+        let (context, view) = (&self.context, &merged.view);
+        let mut round = Round::begin(context, &waiters, view, Holders::All, timeout / 2);
         let queues = async move {
             let mut answers = Vec::new();
             while let Some(answer) = round.next().await {
@@ -232,12 +224,10 @@ impl Server {
 
         // A writer would have all the credit. A loan without a session may belong to the writer.
         if holders == Holders::Writer && debtors.peers.len() >= SHARING_LOANS {
-            view.entries
-                .retain(|entry| entry.kind == EntryKind::Caches && entry.node != BEFORE_RESTART);
-            view.entries.truncate(SHARING_LOANS);
-            view.entries
-                .iter_mut()
-                .for_each(|loan| loan.lease_left = None);
+            let loans = &mut view.entries;
+            loans.retain(|entry| entry.kind == EntryKind::Caches && entry.node != BEFORE_RESTART);
+            loans.truncate(SHARING_LOANS);
+            loans.iter_mut().for_each(|loan| loan.lease_left = None);
             view.omitted = 0;
             return Some(view);
         }
@@ -326,14 +316,9 @@ impl Server {
         holders: Holders,
         timeout: Duration,
     ) {
-        let namesakes = Namesakes::among(&debtors.peers);
-        let mut round = Round::begin(
-            &self.context,
-            &debtors.peers,
-            &merged.view,
-            holders,
-            timeout,
-        );
+        let peers = &debtors.peers;
+        let namesakes = Namesakes::among(peers);
+        let mut round = Round::begin(&self.context, peers, &merged.view, holders, timeout);
         while let Some((index, answer)) = round.next().await {
             let peer = &debtors.peers[index];
             match answer {
@@ -435,6 +420,11 @@ const fn is_long(query: &Query) -> bool {
         query,
         Query::List { .. } | Query::Status | Query::Top { .. }
     )
+}
+
+pub(super) fn not_allowed(why: &Forbidden) -> Answer {
+    let text = why.to_string();
+    Answer::NotAllowed { text }
 }
 
 /// Returns how long debtors have to respond.

@@ -26,22 +26,12 @@ const PERIOD: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct RefusalLog(Mutex<Period>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Period {
     since: Time,
     lines: u32,
     /// Number of refusals suppressed since the last line.
     suppressed: u64,
-}
-
-impl Default for Period {
-    fn default() -> Self {
-        Self {
-            since: Time::ZERO,
-            lines: 0,
-            suppressed: 0,
-        }
-    }
 }
 
 impl RefusalLog {
@@ -135,9 +125,8 @@ impl RefusedCallers {
 
         // Routine refusals must not displace a fault that operators need to see.
         if recent.len() == CALLERS_MAX {
-            let routine = recent
-                .iter()
-                .position(|entry| entry.kind == RefusalKind::Routine);
+            let is_routine = |entry: &RefusedCaller| entry.kind == RefusalKind::Routine;
+            let routine = recent.iter().position(is_routine);
             recent.remove(routine.unwrap_or(0));
         }
 
@@ -152,10 +141,8 @@ impl RefusedCallers {
     }
 
     pub(super) fn on_admitted(&self, name: &[u8]) {
-        self.recent
-            .lock()
-            .unpoisoned()
-            .retain(|entry| entry.caller.as_bytes() != name);
+        let mut recent = self.recent.lock().unpoisoned();
+        recent.retain(|entry| entry.caller.as_bytes() != name);
     }
 
     /// Returns a warning for each recent fault at the server called `node`.
@@ -164,11 +151,8 @@ impl RefusedCallers {
         let faults = recent.iter().filter(|entry| {
             entry.kind == RefusalKind::Fault && now.since(entry.at) < FORGOTTEN_AFTER
         });
-        let warning = |entry: &RefusedCaller| {
-            format!(
-                "{REFUSED}{node} did not admit {}: {}",
-                entry.caller, entry.why
-            )
+        let warning = |RefusedCaller { caller, why, .. }: &RefusedCaller| {
+            format!("{REFUSED}{node} did not admit {caller}: {why}")
         };
         faults.map(warning).collect()
     }

@@ -64,11 +64,8 @@ impl Server {
 
     /// Spares the next start the wait for a lost predecessor, which this process has finished.
     async fn record_end_of_wait(self: &Arc<Self>) {
-        if self
-            .past
-            .and_then(DirectoryPast::until_next_minute)
-            .is_none()
-        {
+        let wait = self.past.and_then(DirectoryPast::until_next_minute);
+        if wait.is_none() {
             return;
         }
         let write = |server: &Self| server.notes().store()?.end_wait();

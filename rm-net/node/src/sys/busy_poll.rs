@@ -174,9 +174,8 @@ impl PollBudget {
         if now < self.allowed_from {
             return false;
         }
-        self.allowed_from = self
-            .allowed_from
-            .max(before(now, BALANCE_MAX * WASTE_RATIO));
+        let earliest = before(now, BALANCE_MAX * WASTE_RATIO);
+        self.allowed_from = self.allowed_from.max(earliest);
         self.polled_at = now;
         true
     }

@@ -10,7 +10,7 @@
 //! [`BootClock`].
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rm_core::time::Time;
 
@@ -76,10 +76,13 @@ pub(crate) fn recent() -> Time {
 /// wrong and may go backwards, so never compare it with [`BootClock::now`].
 #[must_use]
 pub fn stamp_now() -> Time {
-    let since_1970 = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    Time::ZERO.after(since_1970)
+    Time::ZERO.after(since_1970(SystemTime::now()))
+}
+
+/// Returns `time` as a duration since the Unix epoch, or zero if it is earlier.
+#[inline]
+pub(crate) fn since_1970(time: SystemTime) -> Duration {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -25,12 +25,8 @@ impl ExclusiveFlock {
     /// Locks the file at `path`, creating it if necessary. Returns `None` if it is already locked.
     pub(crate) fn try_take(path: &Path) -> io::Result<Option<Self>> {
         let mut options = OpenOptions::new();
-        let file = options
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .open(path)?;
-        Self::try_lock(file)
+        options.create(true).truncate(false).write(true);
+        Self::try_lock(options.open(path)?)
     }
 
     /// Locks an open file. Returns `None` if it is already locked.

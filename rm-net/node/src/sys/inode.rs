@@ -1,5 +1,8 @@
 //! The file metadata that the standard library provides only on Unix.
 
+use std::fs::Metadata;
+use std::time::{Duration, UNIX_EPOCH};
+
 /// The identity and the status of a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Inode {
@@ -16,4 +19,9 @@ impl Inode {
     pub(crate) const fn id(self) -> (u64, u64) {
         (self.device, self.number)
     }
+}
+
+/// Returns the creation time of `file` since the Unix epoch, if the file system records it.
+pub(crate) fn created(file: &Metadata) -> Option<Duration> {
+    file.created().ok()?.duration_since(UNIX_EPOCH).ok()
 }

@@ -55,11 +55,7 @@ impl ClockPair {
 
     /// Returns `true` if the machine has been suspended since `before`.
     fn was_suspended_since(&self, before: &Self) -> bool {
-        let (leases, timers) = (
-            self.leases.since(before.leases),
-            self.timers - before.timers,
-        );
-        leases > timers + TOLERANCE
+        self.leases.since(before.leases) > self.timers - before.timers + TOLERANCE
     }
 }
 
@@ -112,12 +108,7 @@ impl SuspendWatch {
     }
 
     fn wake(&self) {
-        let contexts: Vec<_> = self
-            .contexts()
-            .all
-            .iter()
-            .filter_map(Weak::upgrade)
-            .collect();
+        let contexts = Vec::from_iter(self.contexts().all.iter().filter_map(Weak::upgrade));
         contexts.iter().for_each(|context| context.check_clock());
     }
 }

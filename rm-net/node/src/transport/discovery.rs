@@ -68,9 +68,7 @@ pub fn discover_endpoints() -> Vec<String> {
 fn listed_endpoints() -> Vec<String> {
     let listed = env::var_os("RM_ENDPOINTS").unwrap_or_default();
     let listed = crate::address::mask_password(&listed.to_string_lossy());
-    let listed = listed
-        .split(',')
-        .map(str::trim)
-        .filter(|entry| !entry.is_empty());
+    let listed = listed.split(',').map(str::trim);
+    let listed = listed.filter(|entry| !entry.is_empty());
     listed.map(str::to_owned).collect()
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Mutex;
+use std::sync::{Mutex, MutexGuard};
 
 use rm_process::Unpoisoned as _;
 use tokio::sync::oneshot;
@@ -23,10 +23,7 @@ impl EarlyConnections {
         let mut attempts = TaskSet::default();
         for endpoint in endpoints {
             let (sender, receiver) = oneshot::channel();
-            self.0
-                .lock()
-                .unpoisoned()
-                .insert(endpoint.clone(), receiver);
+            self.all().insert(endpoint.clone(), receiver);
 
             // After a failure, the user of the connection dials again and reports the error.
             let (transport, endpoint) = (transport.clone(), endpoint.clone());
@@ -41,13 +38,17 @@ impl EarlyConnections {
 
     /// Waits for the early connection to `endpoint`, if there is one.
     pub(crate) async fn take(&self, endpoint: &str) -> Option<Stream> {
-        let opening = self.0.lock().unpoisoned().remove(endpoint)?;
+        let opening = self.all().remove(endpoint)?;
         opening.await.ok()
     }
 
     /// Closes the unused connections.
     pub(crate) fn close(&self) {
-        self.0.lock().unpoisoned().clear();
+        self.all().clear();
+    }
+
+    fn all(&self) -> MutexGuard<'_, BTreeMap<String, oneshot::Receiver<Stream>>> {
+        self.0.lock().unpoisoned()
     }
 }
 

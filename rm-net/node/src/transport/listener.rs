@@ -146,10 +146,7 @@ impl Listeners {
             let most = LISTENERS_MAX;
             return Err(StartError::TooManyListeners { most });
         }
-        let addresses = texts
-            .iter()
-            .map(|text| text.parse().map_err(StartError::from));
-        addresses.collect()
+        texts.iter().map(|text| Ok(text.parse()?)).collect()
     }
 
     /// Listens on all of the addresses in `texts`.
@@ -166,16 +163,15 @@ impl Listeners {
         let (mut sockets, mut addresses) = (Vec::new(), Vec::new());
         let mut fixed_addresses = Vec::new();
         for (address, text) in Self::parse(texts)?.into_iter().zip(texts) {
+            let failed = |source| StartError::Listen {
+                address: text.clone(),
+                source,
+            };
+            let insecure = || StartError::Insecure {
+                address: text.clone(),
+            };
             let bound = bind(&address, mode, &transport).await;
-            let socket = bound.map_err(|refused| match refused {
-                ListenError::System(source) => StartError::Listen {
-                    address: text.clone(),
-                    source,
-                },
-                ListenError::UntrustedPeers => StartError::Insecure {
-                    address: text.clone(),
-                },
-            })?;
+            let socket = bound.map_err(failed)?.ok_or_else(insecure)?;
 
             let is_fixed = !matches!(&address, Address::Tcp(tcp) if tcp.has_port_zero());
             let address = match &socket {
@@ -312,19 +308,6 @@ async fn open_tls(
     Ok((Stream::tls(stream), identity))
 }
 
-/// The reason why an address could not be bound.
-enum ListenError {
-    /// The node would be reachable from other machines without authentication.
-    UntrustedPeers,
-    System(io::Error),
-}
-
-impl From<io::Error> for ListenError {
-    fn from(error: io::Error) -> Self {
-        Self::System(error)
-    }
-}
-
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
@@ -337,35 +320,32 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-async fn bind(
-    address: &Address,
-    mode: u32,
-    transport: &Transport,
-) -> Result<Listener, ListenError> {
+/// Listens on `address`. Returns `None` if that would admit untrusted peers without permission.
+async fn bind(address: &Address, mode: u32, transport: &Transport) -> io::Result<Option<Listener>> {
     match address {
         Address::Tcp(address) => {
             let mut last = None;
             for socket in resolve::resolve(address).await? {
                 let is_local = socket.ip().to_canonical().is_loopback();
-                if !is_local && !transport.knows_callers() && !transport.trusts_network() {
-                    return Err(ListenError::UntrustedPeers);
+                if !is_local && !transport.is_open_to_untrusted_peers() {
+                    return Ok(None);
                 }
                 match listen(socket) {
-                    Ok(listener) => return Ok(Listener::Tcp(listener)),
+                    Ok(listener) => return Ok(Some(Listener::Tcp(listener))),
                     Err(error) => last = Some(error),
                 }
             }
             let none = || io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-            Err(ListenError::System(last.unwrap_or_else(none)))
+            Err(last.unwrap_or_else(none))
         }
         Address::Unix(path) => {
             let (socket, file) = unix_socket::listen(path, mode).await?;
             let _file = Some(file);
-            Ok(Listener::Unix { socket, _file })
+            Ok(Some(Listener::Unix { socket, _file }))
         }
         Address::Abstract(name) => {
             let (socket, _file) = (unix_socket::listen_abstract(name)?, None);
-            Ok(Listener::Unix { socket, _file })
+            Ok(Some(Listener::Unix { socket, _file }))
         }
     }
 }

@@ -41,6 +41,7 @@ use crate::sys::os::unix_socket::{self, UnixStream};
 pub(crate) mod discovery;
 pub(crate) mod early;
 mod listener;
+pub(crate) mod packets;
 #[cfg(feature = "rustls")]
 pub(crate) mod pem;
 mod resolve;
@@ -143,6 +144,12 @@ impl DialError {
             }
         }
     }
+
+    /// Converts the error for a caller that tries no other endpoint.
+    pub(crate) fn at(&self, endpoint: &str) -> ConnectError {
+        let unreachable = || ConnectError::unreachable(endpoint, self);
+        self.decided(endpoint).unwrap_or_else(unreachable)
+    }
 }
 
 /// Returns the TLS diagnosis that `error` contains, if any.
@@ -223,9 +230,7 @@ impl Transport {
     pub(crate) async fn dial(&self, endpoint: &str) -> Result<Stream, DialError> {
         // Dropping an unfinished connection in a forked child would deregister the parent's socket.
         let dialed = Process::current().confine(self.dial_address(endpoint.parse()?));
-        dialed
-            .await
-            .unwrap_or_else(|| Err(io::Error::other(INHERITED).into()))
+        dialed.await.ok_or_else(|| io::Error::other(INHERITED))?
     }
 
     async fn dial_address(&self, address: Address) -> Result<Stream, DialError> {
@@ -303,12 +308,6 @@ impl Transport {
 
     /// Returns `true` if a server may listen on addresses other than loopback.
     pub(crate) fn is_open_to_untrusted_peers(&self) -> bool {
-        self.knows_callers() || self.trusts_network()
-    }
-
-    /// Returns `true` if plaintext, and TLS without client certificates, are allowed on any
-    /// address.
-    fn trusts_network(&self) -> bool {
-        self.plain == Plain::Anywhere
+        self.knows_callers() || self.plain == Plain::Anywhere
     }
 }

@@ -244,10 +244,15 @@ impl Stream {
     /// that sends continuously would keep the socket ready, so a read loop would never yield.
     /// Enclosing timeouts would then never fire, and the loop would monopolize the runtime thread.
     pub(crate) async fn read_buf(&self, input: &mut BytesMut) -> io::Result<usize> {
+        self.read_up_to(input, ONE_READ_BYTES).await
+    }
+
+    /// Like [`read_buf`](Self::read_buf), but with `room` as the size of one read.
+    pub(crate) async fn read_up_to(&self, input: &mut BytesMut, room: usize) -> io::Result<usize> {
         loop {
             tokio::task::consume_budget().await;
             self.readable().await?;
-            match self.try_read_buf(input, ONE_READ_BYTES) {
+            match self.try_read_buf(input, room) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 read => return read,
             }

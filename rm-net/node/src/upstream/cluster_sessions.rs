@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 
 use rm_core::driver::Driver;
 use rm_core::id::PeerId;
+use rm_core::inspect::{Answer, Query};
 use rm_core::lease::LeaseTerms;
 use rm_core::view::{RootId, View};
 use rm_process::Unpoisoned as _;
@@ -34,6 +35,7 @@ use self::services::OtherServices;
 pub(crate) use self::services::ViewSource;
 use self::startup::Startup;
 use crate::context::NodeContext;
+use crate::error::InspectError;
 use crate::server::Server;
 use crate::sys::backoff::Backoff;
 use crate::sys::task::TaskSet;
@@ -107,9 +109,7 @@ impl ClusterSessions {
         endpoints: Endpoints,
         below: Option<Arc<Server>>,
     ) -> (Arc<Self>, watch::Receiver<ClientPhase>) {
-        let last = "no connection yet".into();
-        let refused = None;
-        let (phase, receiver) = watch::channel(ClientPhase::Connecting { last, refused });
+        let (phase, receiver) = watch::channel(ClientPhase::connecting("no connection yet"));
         let cluster = Self {
             context,
             transport,
@@ -149,9 +149,7 @@ impl ClusterSessions {
     /// through [`on_view`](Self::on_view) instead.
     pub(crate) fn accept_view(&self, view: Arc<View>) {
         self.newest.send_if_modified(|newest| {
-            let is_newer = newest
-                .as_ref()
-                .is_none_or(|known| view.epoch() > known.epoch());
+            let is_newer = Some(view.epoch()) > newest.as_ref().map(|known| known.epoch());
             if is_newer {
                 *newest = Some(view);
             }
@@ -184,11 +182,8 @@ impl ClusterSessions {
     fn forget(&self, root: RootId) {
         let mut sessions = self.sessions();
         sessions.remove(&root);
-        let last = "connecting to the members of the view".into();
-        let phase = overall(&sessions).unwrap_or(ClientPhase::Connecting {
-            last,
-            refused: None,
-        });
+        let connecting = ClientPhase::connecting("connecting to the members of the view");
+        let phase = overall(&sessions).unwrap_or(connecting);
         drop(sessions);
         self.phase.send_replace(phase);
     }
@@ -212,6 +207,22 @@ impl ClusterSessions {
             Some(ClientPhase::Connected { peer, .. }) => Some(*peer),
             _ => None,
         }
+    }
+
+    /// Sends `query` over the session `id`, and waits up to `timeout` for the answer.
+    pub(crate) async fn inspect(
+        &self,
+        id: Option<PeerId>,
+        query: Query,
+        timeout: Duration,
+    ) -> Result<Answer, InspectError> {
+        let context = &self.context;
+        let peer = id.and_then(|id| context.peers.get(id));
+        let peer = peer.ok_or(InspectError::Unavailable)?;
+        let answer = context
+            .queries
+            .ask(&context.executor, &peer, query, timeout);
+        answer.await
     }
 
     /// Registers the initial session as the session with member `root`. Returns the token that is
@@ -353,19 +364,16 @@ impl ClusterSessions {
     /// Cancel safe.
     async fn all_disconnected(&self, backoff: &mut Backoff) {
         let mut phase = self.phase.subscribe();
-        let is_connected = |phase: &ClientPhase| matches!(phase, ClientPhase::Connected { .. });
         loop {
-            if is_connected(&phase.borrow()) {
+            if phase.borrow().is_connected() {
                 backoff.reset();
             }
 
             // This cannot fail, because `self` owns the sender.
-            let _ = phase.wait_for(|phase| !is_connected(phase)).await;
-            let reconnected = phase.wait_for(is_connected);
-            if tokio::time::timeout(backoff.pause(), reconnected)
-                .await
-                .is_err()
-            {
+            let _ = phase.wait_for(|phase| !phase.is_connected()).await;
+            let reconnected = phase.wait_for(ClientPhase::is_connected);
+            let reconnected = tokio::time::timeout(backoff.pause(), reconnected);
+            if reconnected.await.is_err() {
                 backoff.next_pause();
                 return;
             }
@@ -448,11 +456,8 @@ impl ClusterSessions {
     /// Warns if this client's lease can expire before the cluster has replaced a crashed member.
     fn warn_of_short_lease(&self, view: &View) {
         let failover = LeaseTerms::wait(view.lease().member_length());
-        if let Some(lease) = self
-            .context
-            .client
-            .get()
-            .and_then(|client| client.hello.lease)
+        if let Some(client) = self.context.client.get()
+            && let Some(lease) = client.hello.lease
             && lease.saturating_sub(LeaseTerms::renew_every(lease)) < failover
             && !view.is_standalone()
         {
@@ -537,7 +542,6 @@ impl Drop for EndOfSessions<'_> {
 /// Returns the borrower's overall connection state. The borrower counts as connected if any of its
 /// sessions is.
 fn overall(sessions: &BTreeMap<RootId, ClientPhase>) -> Option<ClientPhase> {
-    let connected = |phase: &&ClientPhase| matches!(phase, ClientPhase::Connected { .. });
-    let best = sessions.values().find(connected);
+    let best = sessions.values().find(|phase| phase.is_connected());
     best.or_else(|| sessions.values().next()).cloned()
 }

@@ -77,6 +77,16 @@ pub(crate) enum ClientPhase {
 }
 
 impl ClientPhase {
+    /// Returns the phase of a client that is connecting and has not been refused.
+    pub(crate) fn connecting(last: impl Into<String>) -> Self {
+        let (last, refused) = (last.into(), None);
+        Self::Connecting { last, refused }
+    }
+
+    pub(crate) const fn is_connected(&self) -> bool {
+        matches!(self, Self::Connected { .. })
+    }
+
     /// Returns `true` if the connection attempt has a final result, so there is no need to keep
     /// waiting.
     pub(crate) fn is_decided(&self) -> bool {
@@ -401,16 +411,15 @@ impl Supervisor {
     ) {
         let endpoint = &peer.name;
         let mut states = connectivity.subscribe();
+        let is_broken = |state: &Connectivity| matches!(state, Connectivity::Broken(_));
         loop {
             // This cannot fail, because the sender outlives this call.
-            let _ = states
-                .wait_for(|state| matches!(state, Connectivity::Broken(_)))
-                .await;
+            let _ = states.wait_for(is_broken).await;
 
             // Reset the backoff. Only an established session can break, so the previous attempt
             // succeeded.
             backoff.reset();
-            while matches!(*states.borrow(), Connectivity::Broken(_)) {
+            while is_broken(&states.borrow()) {
                 let mut pause = backoff.next_pause();
                 if states.borrow().was_refused() {
                     pause = pause.min(PAUSE_AFTER_REFUSAL);
@@ -425,7 +434,7 @@ impl Supervisor {
                         let _ = states
                             .wait_for(|state| !matches!(state, Connectivity::Resuming(_)))
                             .await;
-                        if matches!(*states.borrow(), Connectivity::Broken(_)) {
+                        if is_broken(&states.borrow()) {
                             // The address may lead to another member of the cluster.
                             Transport::avoid_last_route(endpoint);
                         }
@@ -496,12 +505,8 @@ impl Supervisor {
         publish_phase(&self.phase, &self.cluster, self.member.as_ref(), phase)
     }
 
-    fn report_failure(&self, last: String) {
-        let text = last.clone();
-        let former = self.publish_phase(ClientPhase::Connecting {
-            last,
-            refused: None,
-        });
+    fn report_failure(&self, text: String) {
+        let former = self.publish_phase(ClientPhase::connecting(&text));
         // Log only when the error changes, because connecting is retried many times per minute.
         if !matches!(former, ClientPhase::Connecting { last, .. } if last == text) {
             tracing::info!(
@@ -610,9 +615,7 @@ fn publish_phase(
 /// Creates the channel that publishes the connection state for one member. The initial state is
 /// `Connecting`.
 fn own_phase() -> watch::Sender<ClientPhase> {
-    let last = "no connection yet".into();
-    let refused = None;
-    watch::Sender::new(ClientPhase::Connecting { last, refused })
+    watch::Sender::new(ClientPhase::connecting("no connection yet"))
 }
 
 /// Waits until the session's member has left. Never completes if the session is not with a member.

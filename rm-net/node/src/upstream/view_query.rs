@@ -7,15 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use rm_core::id::Stamp;
 use rm_core::view::View;
-use rm_protocol::session::packet::{Body, Hello, HelloOptions, Packet, Release, WIRE_VERSION};
-use rm_wire::frame::PacketCodec;
-use tokio_util::codec::{Decoder as _, Encoder as _};
+use rm_protocol::session::packet::{Body, Hello, HelloOptions, Release, WIRE_VERSION};
 
 use crate::context::NodeContext;
 use crate::sys::task::TaskSet;
-use crate::transport::{Stream, Transport};
+use crate::transport::{Stream, Transport, packets};
 
 /// Runs `ask` for all `addresses` concurrently, and returns the answers that arrive within
 /// `timeout`. Cancel safe.
@@ -85,27 +82,6 @@ pub(crate) async fn query(
         capitals: Vec::new(),
         options,
     };
-    let packet = Packet {
-        epoch: 0,
-        stamp: Stamp(0),
-        wall_nanos: 0,
-        body: Body::Hello(hello),
-    };
-    let mut codec = PacketCodec::new();
-    let mut bytes = BytesMut::new();
-    let encoded = codec.encode(&packet, &mut bytes);
-    encoded.map_err(io::Error::other)?;
-    stream.write_all(&bytes).await?;
-
-    // A view can exceed the frame limit for peers without a session.
-    bytes.clear();
-    codec.on_session();
-    loop {
-        if let Some(packet) = codec.decode(&mut bytes).map_err(io::Error::other)? {
-            return Ok(packet.body);
-        }
-        if stream.read_buf(&mut bytes).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-    }
+    let answer = packets::greet(&stream, hello, &mut BytesMut::new()).await?;
+    answer.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
 }

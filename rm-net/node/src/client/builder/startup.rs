@@ -190,9 +190,8 @@ impl ClientBuilder {
                 Err(stray_server.unwrap_or(unreachable))
             }
             ClientPhase::Closed => {
-                Driver::of(&client.domain)
-                    .delay_at_exit(Err(ConnectError::Closed))
-                    .await
+                let closed = Err(ConnectError::Closed);
+                Driver::of(&client.domain).delay_at_exit(closed).await
             }
         }
     }

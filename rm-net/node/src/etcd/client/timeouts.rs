@@ -75,12 +75,7 @@ impl EtcdConnection {
                 return self.broken(format!("no answer within {:?}", pause + limit));
             };
 
-            if matches!(
-                health,
-                Ok(HealthResponse {
-                    status: NOT_SERVING
-                })
-            ) {
+            if matches!(&health, Ok(response) if response.status == NOT_SERVING) {
                 return self.broken("it reports that it is not serving");
             }
 
@@ -105,8 +100,6 @@ impl EtcdConnection {
         require_leader(&mut request);
         let path = PathAndQuery::from_static(HEALTH_CHECK);
         let codec = ProstCodec::<(), HealthResponse>::default();
-        grpc.unary(request, path, codec)
-            .await
-            .map(tonic::Response::into_inner)
+        Ok(grpc.unary(request, path, codec).await?.into_inner())
     }
 }

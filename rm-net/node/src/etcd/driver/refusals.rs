@@ -23,9 +23,8 @@ impl Core {
         }
 
         let reset = machine.reset_wait().map(|wait| Refusal::Reset { wait });
-        let founding = machine
-            .founding_wait()
-            .map(|wait| Refusal::Founding { wait });
+        let founding = machine.founding_wait();
+        let founding = founding.map(|wait| Refusal::Founding { wait });
         let probation = machine.own_probation(self.clock.now());
         let probation = probation.map(|probation| Refusal::Probation {
             failures: probation.failures,

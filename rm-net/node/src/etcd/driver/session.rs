@@ -116,16 +116,11 @@ impl EtcdSession {
 
             // The timer clock may stop while the machine is suspended. Timers therefore only wake
             // the task, and the boot clock decides what is due.
-            let sends_at = core
-                .machine
+            let machine = &core.machine;
+            let sends_at = machine
                 .next_promise_request()
                 .min(core.detours.next_write());
-            let tick = core
-                .machine
-                .next_tick()
-                .min(sends_at)
-                .min(echo_by)
-                .since(now);
+            let tick = machine.next_tick().min(sends_at).min(echo_by).since(now);
 
             tokio::select! {
                 ask = inbox.recv() => match ask {
@@ -167,11 +162,8 @@ impl EtcdSession {
             };
 
             // etcd must not delete the record of a member that keeps running on promises.
-            let lease = if core.machine.uses_promises() {
-                NO_LEASE
-            } else {
-                self.lease
-            };
+            let uses_promises = core.machine.uses_promises();
+            let lease = if uses_promises { NO_LEASE } else { self.lease };
             if let RequestTag::Heartbeat(beat) = ticket {
                 self.hedge_if_stalled(core, beat, &transaction, lease);
             }

@@ -33,9 +33,8 @@ impl EtcdHandle {
 
     /// Passes on a promise or a request for one. It is dropped if the driver's queue is full.
     pub(crate) fn on_promise_message(&self, from: RootId, message: PromiseMessage) {
-        let _ = self
-            .requests
-            .try_send(DriverRequest::Promise(from, message));
+        let request = DriverRequest::Promise(from, message);
+        let _ = self.requests.try_send(request);
     }
 }
 

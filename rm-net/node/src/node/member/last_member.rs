@@ -28,10 +28,8 @@ impl ClusterMember {
             registration.server.context.leave_clients_waiting();
             let within = RECALL_MAX.min(within / 4);
             // Loans that remain outstanding are saved with the ledgers.
-            let _ = registration
-                .domain
-                .shut_down_gracefully(Scope::Everything, within)
-                .await;
+            let domain = &registration.domain;
+            let _ = domain.shut_down_gracefully(Scope::Everything, within).await;
         }
     }
 

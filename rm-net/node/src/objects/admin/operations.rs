@@ -150,9 +150,8 @@ impl ObjectAdmin {
             slot.store(&entry.in_phase(phase))
         };
         let journal = OperationJournal::new(Arc::clone(&self.client), &entries.node, "phase");
-        journal
-            .update(&entries.slots, &entries.tokens, change)
-            .await
+        let OperationEntries { slots, tokens, .. } = entries;
+        journal.update(slots, tokens, change).await
     }
 
     /// Removes the entries of operation `id` that appear in `listing`, and includes `reason` in the

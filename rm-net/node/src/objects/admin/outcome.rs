@@ -94,11 +94,8 @@ impl ObjectClient {
         }
         // The server may lack a record only because it is not the transaction coordinator, so query
         // the other servers too.
-        let others = self
-            .ask_all(query)
-            .await
-            .map(|answers| outcome_of(&answers));
-        Ok(match others {
+        let others = self.ask_all(query).await;
+        Ok(match others.map(|answers| outcome_of(&answers)) {
             Ok(other @ (TransactionOutcome::Committed(_) | TransactionOutcome::Running)) => other,
             _ => outcome,
         })

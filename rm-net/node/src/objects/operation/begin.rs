@@ -20,7 +20,7 @@ use super::journal::OperationJournal;
 use super::record::OperationRecord;
 use super::refusal::RefusedEntity;
 use super::slot::{JournalSlot, RESERVE_SUFFIX};
-use super::{BeginError, JournalEntry, NAME_BYTES_MAX, Operation, OperationId};
+use super::{BeginError, JournalEntry, NAME_BYTES_MAX, Operation, OperationId, RESTORE_TIMEOUT};
 use crate::Client;
 use crate::objects::CommitError;
 use crate::objects::wire::cut;
@@ -184,11 +184,8 @@ impl OperationRequest {
 
     fn open_journal(&self) -> Option<OperationJournal> {
         let objects = self.client.object_client();
-        Some(OperationJournal::new(
-            objects,
-            self.journal.as_ref()?,
-            &self.name,
-        ))
+        let node = self.journal.as_ref()?;
+        Some(OperationJournal::new(objects, node, &self.name))
     }
 
     /// Validates the entities and returns their journal slots as two lists: exclusive and shared.
@@ -323,10 +320,8 @@ struct UnclaimedOperation(Option<(Operation, PendingBegin)>);
 
 impl UnclaimedOperation {
     fn claim(mut self) -> Operation {
-        self.0
-            .take()
-            .expect("only this method and `drop` take it")
-            .0
+        let (operation, _) = self.0.take().expect("only this method and `drop` take it");
+        operation
     }
 }
 
@@ -361,10 +356,8 @@ impl PendingBegins {
     /// journal writes.
     pub(crate) async fn settle(&self, client: &Client) {
         if self.0.try_write().is_err() {
-            let settled = client
-                .executor()
-                .within(super::RESTORE_TIMEOUT, self.0.write());
-            drop(settled.await);
+            let executor = client.executor();
+            drop(executor.within(RESTORE_TIMEOUT, self.0.write()).await);
         }
     }
 }

@@ -1,7 +1,5 @@
 //! Journal entries and their stored form.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
 use super::{NAME_BYTES_MAX, OperationId};
@@ -75,17 +73,8 @@ impl JournalEntry {
     /// Describes the operation in one line, for an error message.
     #[must_use]
     pub fn describe(&self) -> String {
-        let age = Duration::from_millis(self.age_ms());
-        let Self {
-            name,
-            id,
-            node,
-            phase,
-            ..
-        } = self;
-        format!(
-            "'{name}' (operation {id} of {node}, phase {phase}, for {} s)",
-            age.as_secs()
-        )
+        let (name, id, node, phase) = (&self.name, &self.id, &self.node, &self.phase);
+        let seconds = self.age_ms() / 1_000;
+        format!("'{name}' (operation {id} of {node}, phase {phase}, for {seconds} s)")
     }
 }

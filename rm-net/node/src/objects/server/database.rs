@@ -143,6 +143,18 @@ fn server(bytes: &[u8]) -> ServerId {
     ServerId(bytes.try_into().map_or(0, u128::from_be_bytes))
 }
 
+fn server_at(row: &Row<'_>, column: usize) -> rusqlite::Result<ServerId> {
+    Ok(server(&row.get::<_, Vec<u8>>(column)?))
+}
+
+/// Reads the ID of a part from the first three columns.
+fn part_id(row: &Row<'_>) -> rusqlite::Result<PartId> {
+    Ok(PartId {
+        coordinator: server_at(row, 0)?,
+        transaction: transaction(row, 1)?,
+    })
+}
+
 fn transaction(row: &Row<'_>, column: usize) -> rusqlite::Result<TransactionId> {
     Ok(TransactionId {
         stamp: number(row, column)?,
@@ -256,9 +268,8 @@ impl Log {
     }
 
     fn set_meta(&self, name: &str, value: impl rusqlite::ToSql) -> rusqlite::Result<()> {
-        let mut statement = self
-            .database
-            .prepare_cached("INSERT OR REPLACE INTO meta VALUES (?, ?)")?;
+        let sql = "INSERT OR REPLACE INTO meta VALUES (?, ?)";
+        let mut statement = self.database.prepare_cached(sql)?;
         statement.execute(params![name, value]).map(drop)
     }
 
@@ -288,28 +299,21 @@ impl Log {
 
     /// Returns the records that the state machine needs at startup.
     pub(crate) fn records(&self) -> rusqlite::Result<Records> {
-        let mut parts = self
-            .database
-            .prepare("SELECT coordinator, stamp, client, run, number, state, part FROM parts")?;
-        let parts = parts.query_map([], |row| {
+        let sql = "SELECT coordinator, stamp, client, run, number, state, part FROM parts";
+        let parts = self.all(sql, [], |row| {
             let state = match row.get::<_, i64>(5)? {
                 PREPARED => PartState::Prepared(Arc::new(part_of(&row.get::<_, Vec<u8>>(6)?)?)),
                 APPLYING => PartState::Applying(Arc::new(part_of(&row.get::<_, Vec<u8>>(6)?)?)),
                 _ => PartState::Done,
             };
             Ok(PartRecord {
-                id: PartId {
-                    coordinator: server(&row.get::<_, Vec<u8>>(0)?),
-                    transaction: transaction(row, 1)?,
-                },
+                id: part_id(row)?,
                 attempt: attempt(row, 3)?,
                 state,
             })
         })?;
-        let mut commits = self
-            .database
-            .prepare("SELECT run, number, stamp, client, version, owed FROM commits")?;
-        let commits = commits.query_map([], |row| {
+        let sql = "SELECT run, number, stamp, client, version, owed FROM commits";
+        let commits = self.all(sql, [], |row| {
             Ok(CommitRecord {
                 attempt: attempt(row, 0)?,
                 transaction: transaction(row, 2)?,
@@ -317,17 +321,13 @@ impl Log {
                 owed: row.get::<_, Vec<u8>>(5)?.chunks(16).map(server).collect(),
             })
         })?;
-        let mut over = self
-            .database
-            .prepare("SELECT coordinator, run, number FROM over")?;
-        let over = over.query_map([], |row| {
-            Ok((server(&row.get::<_, Vec<u8>>(0)?), attempt(row, 1)?))
-        })?;
+        let sql = "SELECT coordinator, run, number FROM over";
+        let over = self.all(sql, [], |row| Ok((server_at(row, 0)?, attempt(row, 1)?)))?;
         Ok(Records {
-            version: self.meta::<i64>("version")?.unwrap_or(0).cast_unsigned(),
-            parts: parts.collect::<rusqlite::Result<_>>()?,
-            commits: commits.collect::<rusqlite::Result<_>>()?,
-            over: over.collect::<rusqlite::Result<_>>()?,
+            version: self.meta_number("version")?,
+            parts,
+            commits,
+            over,
         })
     }
 
@@ -346,16 +346,11 @@ impl Log {
     /// Returns the jobs that application participants had not finished when the server stopped.
     pub(super) fn unfinished_jobs(&self) -> rusqlite::Result<Vec<Job>> {
         let sql = "SELECT coordinator, stamp, client, version, part FROM parts WHERE state = ?";
-        let mut jobs = self.database.prepare(sql)?;
-        let jobs = jobs.query_map([APPLYING], |row| {
-            let id = PartId {
-                coordinator: server(&row.get::<_, Vec<u8>>(0)?),
-                transaction: transaction(row, 1)?,
-            };
+        self.all(sql, [APPLYING], |row| {
+            let id = part_id(row)?;
             let part = part_of(&row.get::<_, Vec<u8>>(4)?)?;
             Ok(Job::Apply(id, number(row, 3)?, Arc::new(part)))
-        })?;
-        jobs.collect()
+        })
     }
 
     /// Commits and syncs the current write.
@@ -418,26 +413,29 @@ impl Log {
         params: impl Params,
         f: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
     ) -> Option<T> {
-        let found = self
-            .database
-            .prepare_cached(sql)
-            .and_then(|mut statement| statement.query_row(params, f).optional());
-        self.note(found)
+        let statement = self.database.prepare_cached(sql);
+        self.note(statement.and_then(|mut statement| statement.query_row(params, f).optional()))
+    }
+
+    /// Runs a query, and converts each of its rows with `f`.
+    fn all<T, C: FromIterator<T>>(
+        &self,
+        sql: &str,
+        params: impl Params,
+        f: impl FnMut(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> rusqlite::Result<C> {
+        self.database.prepare(sql)?.query_map(params, f)?.collect()
     }
 
     /// Returns the last known addresses of other object servers.
     pub(crate) fn addresses(&self) -> rusqlite::Result<Vec<(ServerId, ObjectServerAddress)>> {
-        let mut addresses = self
-            .database
-            .prepare("SELECT home, node, address FROM places")?;
-        let addresses = addresses.query_map([], |row| {
+        self.all("SELECT home, node, address FROM places", [], |row| {
             let place = ObjectServerAddress {
                 node: row.get(1)?,
                 address: row.get(2)?,
             };
-            Ok((server(&row.get::<_, Vec<u8>>(0)?), place))
-        })?;
-        addresses.collect()
+            Ok((server_at(row, 0)?, place))
+        })
     }
 
     /// Records the address of another object server.
@@ -491,10 +489,8 @@ fn part_of(bytes: &[u8]) -> rusqlite::Result<Part> {
 }
 
 fn server_ids_out(servers: &BTreeSet<ServerId>) -> Vec<u8> {
-    servers
-        .iter()
-        .flat_map(|server| server.0.to_be_bytes())
-        .collect()
+    let bytes = servers.iter().flat_map(|server| server.0.to_be_bytes());
+    bytes.collect()
 }
 
 mod check;

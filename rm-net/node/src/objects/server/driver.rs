@@ -24,6 +24,8 @@ use super::database::{Log, ObjectServerAddress};
 use super::participants::Job;
 use super::submission::WITHIN;
 use super::{ObjectServerHandle, Responder};
+use crate::objects::wire::pb::failure::Code;
+use crate::objects::wire::pb::response::Answer;
 use crate::objects::wire::{self, pb};
 use crate::sys::clock::stamp_now;
 use crate::sys::executor::AbortOnDrop;
@@ -132,7 +134,7 @@ pub(super) struct ObjectDriver {
     alarms: BinaryHeap<Reverse<(Instant, TxnTimer)>>,
     effects: Vec<Effect>,
     /// Responses that, like `effects`, are held back until the current batch is on disk.
-    answers: Vec<(Responder, pb::response::Answer)>,
+    answers: Vec<(Responder, Answer)>,
     /// The transaction parts that the application's participants are currently applying.
     applying: HashSet<PartId>,
     /// Set while the disk cannot be written.
@@ -178,9 +180,9 @@ impl ObjectDriver {
         let jobs = self.log.unfinished_jobs();
         let jobs =
             jobs.inspect_err(|error| tracing::error!(target: LOG_TARGET, %error, "cannot read the unapplied changes"));
-        jobs.into_iter()
-            .flatten()
-            .for_each(|job| self.start_job(job));
+        for job in jobs.unwrap_or_default() {
+            self.start_job(job);
+        }
     }
 
     fn start_job(&mut self, job: Job) {
@@ -195,6 +197,18 @@ impl ObjectDriver {
 
     fn input(&mut self, input: Input) {
         self.server.input(input, &mut self.log, &mut self.effects);
+    }
+
+    /// Returns the names of the known object servers.
+    fn names(&self) -> BTreeMap<ServerId, String> {
+        let names = self.handle.upgrade().map(|handle| handle.addresses.names());
+        names.unwrap_or_default()
+    }
+
+    /// Answers the clients that wait for transaction `id` with a failure.
+    fn fail_clients(&mut self, id: TransactionId, code: Code, why: &str) {
+        let replies = self.clients.remove(&id).unwrap_or_default();
+        replies.into_iter().for_each(|reply| reply.fail(code, why));
     }
 
     fn take(&mut self, event: ObjectEvent) {
@@ -217,7 +231,7 @@ impl ObjectDriver {
                 }
             }
             ObjectEvent::Reached(id, Err(why)) => {
-                self.withdraw(id, pb::failure::Code::Unavailable, &why);
+                self.withdraw(id, Code::Unavailable, &why);
             }
             ObjectEvent::Place(server, place) => self.log.note_place(server, &place),
             ObjectEvent::PeerConnected => self.hurry(),
@@ -228,14 +242,13 @@ impl ObjectDriver {
     }
 
     fn on_query(&mut self, query: ObjectQuery, reply: Responder) {
-        use pb::response::Answer;
         if let ObjectQuery::Run(Submission { id, .. })
         | ObjectQuery::Withdraw(id)
         | ObjectQuery::Outcome(id) = &query
             && !self.future_ids.admit(*id, stamp_now().as_nanos())
         {
             let text = "too many recent transactions have IDs from the future: synchronize the clocks of clients and servers";
-            return reply.fail(pb::failure::Code::TooMany, text);
+            return reply.fail(Code::TooMany, text);
         }
         let answer = match query {
             ObjectQuery::Run(run) => {
@@ -251,23 +264,21 @@ impl ObjectDriver {
             }
             ObjectQuery::Withdraw(id) => {
                 let text = "the client withdrew the transaction";
-                self.withdraw(id, pb::failure::Code::Withdrawn, text);
+                self.withdraw(id, Code::Withdrawn, text);
                 Answer::Settled(true)
             }
             ObjectQuery::Outcome(id) => self.outcome(id),
             ObjectQuery::Find(find) => {
                 let found = self.log.find(&find.prefix, &find.after);
-                let names = self.handle.upgrade().map(|handle| handle.addresses.names());
-                Answer::Values(wire::values_out(&found, &names.unwrap_or_default()))
+                Answer::Values(wire::values_out(&found, &self.names()))
             }
             ObjectQuery::Confirm(confirmation) => return self.confirm(&confirmation, reply),
             ObjectQuery::Marks(find, who) => {
                 let Some(handle) = self.handle.upgrade() else {
                     return;
                 };
-                let marks = self
-                    .log
-                    .marks(&find.after, |key| handle.may_see_mark(&who, key));
+                let is_visible = |key: &Key| handle.may_see_mark(&who, key);
+                let marks = self.log.marks(&find.after, is_visible);
                 Answer::Values(wire::values_out(&marks, &handle.addresses.names()))
             }
             ObjectQuery::Maintenance(request, who) => {
@@ -281,21 +292,18 @@ impl ObjectDriver {
 
     /// Returns the outcome of a transaction. If this server has never seen the transaction, it
     /// records a refusal, so the caller can rely on the transaction never committing here.
-    fn outcome(&mut self, id: TransactionId) -> pb::response::Answer {
-        use pb::response::Answer;
-        let failure = |code, text: &str| Answer::Failure(wire::failure(code, text));
-        let running = || failure(pb::failure::Code::Running, "the transaction is in progress");
+    fn outcome(&mut self, id: TransactionId) -> Answer {
+        let running = || wire::failed(Code::Running, "the transaction is in progress");
         if self.awaiting.contains_key(&id) {
             return running();
         }
         if let Some(coordinator) = self.server.coordinator_of(id) {
-            let names = self.handle.upgrade().map(|handle| handle.addresses.names());
-            let node = names.and_then(|mut names| names.remove(&coordinator));
+            let node = self.names().remove(&coordinator);
             let text =
                 "the transaction is prepared here, and only its coordinator knows the outcome";
             return Answer::Failure(pb::Failure {
                 node: node.unwrap_or_default(),
-                ..wire::failure(pb::failure::Code::Forgotten, text)
+                ..wire::failure(Code::Forgotten, text)
             });
         }
         // Check this first. If this server was a participant in the transaction, the participant
@@ -306,7 +314,7 @@ impl ObjectDriver {
         match self.server.commit_state(id, &self.log) {
             CommitState::Ended(Outcome::Refused(refusal)) => {
                 self.log.refuse(id);
-                failure(pb::failure::Code::Nothing, &refusal.to_string())
+                wire::failed(Code::Nothing, refusal.to_string())
             }
             // Omit the results of `add` steps. They are object values, which only the client that
             // submitted the transaction may see.
@@ -317,18 +325,17 @@ impl ObjectDriver {
                 self.log.refuse(id);
                 self.input(Input::Withdraw(id));
                 let text = "this object server has not committed such a transaction";
-                failure(pb::failure::Code::Nothing, text)
+                wire::failed(Code::Nothing, text)
             }
         }
     }
 
     /// Aborts a transaction unless it is already decided. If the transaction was still waiting for
     /// connections to other object servers, its clients receive an error with `code` and `why`.
-    fn withdraw(&mut self, id: TransactionId, code: pb::failure::Code, why: &str) {
+    fn withdraw(&mut self, id: TransactionId, code: Code, why: &str) {
         self.input(Input::Withdraw(id));
         if self.awaiting.remove(&id).is_some() {
-            let replies = self.clients.remove(&id).unwrap_or_default();
-            replies.into_iter().for_each(|reply| reply.fail(code, why));
+            self.fail_clients(id, code, why);
         }
     }
 
@@ -350,9 +357,7 @@ impl ObjectDriver {
                      of the names"
                     );
                     self.input(Input::Withdraw(run.id));
-                    let replies = self.clients.remove(&run.id).unwrap_or_default();
-                    let code = pb::failure::Code::Invalid;
-                    return (replies.into_iter()).for_each(|reply| reply.fail(code, &*text));
+                    return self.fail_clients(run.id, Code::Invalid, &text);
                 }
                 Some(_) => {}
                 None => absent.push(node.clone()),
@@ -364,9 +369,7 @@ impl ObjectDriver {
         {
             if self.awaiting.len() >= Limits::default().pending_max {
                 self.input(Input::Withdraw(run.id));
-                let replies = self.clients.remove(&run.id).unwrap_or_default();
-                let (code, text) = (pb::failure::Code::TooMany, Refusal::TooMany.to_string());
-                return (replies.into_iter()).for_each(|reply| reply.fail(code, &*text));
+                return self.fail_clients(run.id, Code::TooMany, &Refusal::TooMany.to_string());
             }
             let _calling = handle.dial_for(run.id, absent.clone(), run.until);
             let awaiting = StalledTransaction {
@@ -377,9 +380,7 @@ impl ObjectDriver {
             self.awaiting.insert(awaiting.run.id, awaiting);
             return;
         }
-        let left = run
-            .until
-            .saturating_duration_since(tokio::time::Instant::now());
+        let left = run.until.duration_since(tokio::time::Instant::now());
         self.input(Input::Run(Request {
             id: run.id,
             parts,
@@ -419,7 +420,7 @@ impl ObjectDriver {
                     if let Some(reply) = self.reads.remove(&token) {
                         let text =
                             "the read timed out: a transaction has locked one of the objects";
-                        reply.fail(pb::failure::Code::Withdrawn, text);
+                        reply.fail(Code::Withdrawn, text);
                         self.input(Input::Unread(token));
                     }
                 }
@@ -430,8 +431,7 @@ impl ObjectDriver {
     /// Aborts a transaction that has timed out, and reports any unresponsive servers to its
     /// clients.
     fn expire(&mut self, id: TransactionId) {
-        let names = self.handle.upgrade().map(|handle| handle.addresses.names());
-        let names = names.unwrap_or_default();
+        let names = self.names();
         let silent = self.server.silent(id).into_iter();
         let silent = silent.filter_map(|server| names.get(&server).map(|name| format!("'{name}'")));
         let silent = silent.collect::<Vec<_>>().join(", ");
@@ -440,8 +440,7 @@ impl ObjectDriver {
             return;
         }
         let text = format!("the transaction timed out: {silent} did not answer");
-        let failure = wire::failure(pb::failure::Code::Unavailable, text);
-        let answer = pb::response::Answer::Failure(failure);
+        let answer = wire::failed(Code::Unavailable, text);
         for reply in self.clients.remove(&id).unwrap_or_default() {
             self.answers.push((reply, answer.clone()));
         }
@@ -521,25 +520,18 @@ impl ObjectDriver {
         handle.note_pending(self.server.pending_count());
     }
 
-    fn outcome_out(&self, outcome: Outcome) -> pb::response::Answer {
-        use pb::response::Answer;
-        let handle = self.handle.upgrade();
+    fn outcome_out(&self, outcome: Outcome) -> Answer {
         match outcome {
             Outcome::Committed(version, sums) if sums.is_empty() => Answer::Committed(version),
             Outcome::Committed(version, sums) => {
-                let names = handle.map(|handle| handle.addresses.names());
-                let values = wire::values_out(&sums, &names.unwrap_or_default()).values;
+                let values = wire::values_out(&sums, &self.names()).values;
                 Answer::Sums(pb::Sums { version, values })
             }
-            Outcome::Read(seen) => {
-                let names = handle.map(|handle| handle.addresses.names());
-                Answer::Values(wire::values_out(&seen, &names.unwrap_or_default()))
-            }
+            Outcome::Read(seen) => Answer::Values(wire::values_out(&seen, &self.names())),
             Outcome::Refused(refusal) => {
                 let mut failure = wire::refusal_out(&refusal);
                 if let Ok(server) = wire::server_id_in(&failure.home) {
-                    let name = handle.and_then(|handle| handle.addresses.name_of(server));
-                    failure.node = name.unwrap_or_default();
+                    failure.node = self.names().remove(&server).unwrap_or_default();
                 }
                 Answer::Failure(failure)
             }
@@ -549,7 +541,7 @@ impl ObjectDriver {
                 Answer::Failure(pb::Failure {
                     // The server's current time, which lets the client correct its timestamps.
                     number: stamp_now().as_nanos(),
-                    ..wire::failure(pb::failure::Code::Forgotten, text)
+                    ..wire::failure(Code::Forgotten, text)
                 })
             }
         }
@@ -561,13 +553,12 @@ fn read_out(
     seen: Result<Vec<rm_txn::Seen>, Refusal>,
     last_deletion: rm_txn::Version,
     names: &BTreeMap<ServerId, String>,
-) -> pb::response::Answer {
-    use pb::response::Answer;
+) -> Answer {
     match seen {
         Ok(seen) => Answer::Values(pb::Values {
             last_deletion: Some(last_deletion),
             ..wire::values_out(&seen, names)
         }),
-        Err(why) => Answer::Failure(wire::failure(pb::failure::Code::Invalid, why.to_string())),
+        Err(why) => wire::failed(Code::Invalid, why.to_string()),
     }
 }

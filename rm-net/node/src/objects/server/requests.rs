@@ -26,6 +26,7 @@ use super::driver::{ObjectEvent, ObjectQuery, Submission};
 use super::peers::PeerLink;
 use super::responder::{ObjectCaller, RepeatableQuery, RequestPurpose, Responder};
 use super::rights::{Denial, not_allowed};
+use super::submission::invalid;
 use super::submitters::{ClientClaim, OwnedTransaction, OwnerEntry, TransactionOwners};
 use crate::objects::connection::{self, FrameReader, WelcomedConnection};
 use crate::objects::send_queue::{SEND_QUEUE_MAX, send_queue};
@@ -36,6 +37,7 @@ use crate::objects::wire::pb::request::Question as WireQuery;
 use crate::objects::wire::{self, Said, pb};
 use crate::peer::connection::PendingConnection;
 use crate::server::RefusalLog;
+use crate::transport::packets;
 
 const LOG_TARGET: &str = "rm_net::objects::home::requests";
 
@@ -77,22 +79,17 @@ impl ObjectServerHandle {
         pending: PendingConnection,
         welcome: Welcome,
     ) {
-        let PendingConnection {
-            stream,
-            identity,
-            input,
-            permit: _permit,
-            ..
-        } = pending;
+        let (stream, identity, input) = (pending.stream, pending.identity, pending.input);
+        let _permit = pending.permit;
         let account = self.callers.budget.account(&identity);
         let Some(_place) = account.try_charge(SharedPool::Connections, 1) else {
             let text = format!("{identity} has too many object connections: close some");
             self.audit(&identity, &text);
             let code = RefuseCode::Limit;
-            let _ = connection::say(&stream, Body::Refuse { code, text }).await;
+            let _ = packets::send(&stream, Body::Refuse { code, text }).await;
             return;
         };
-        let welcomed = connection::say(&stream, Body::Welcome(welcome)).await;
+        let welcomed = packets::send(&stream, Body::Welcome(welcome)).await;
         if welcomed.is_err() {
             return;
         }
@@ -214,14 +211,8 @@ impl RequestReader<'_> {
         Responder::new(&self.caller, number, slot).fail(code, text);
     }
 
-    async fn on_request(
-        &mut self,
-        pb::Request {
-            number,
-            question: query,
-        }: pb::Request,
-    ) {
-        let Some(query) = query else {
+    async fn on_request(&mut self, pb::Request { number, question }: pb::Request) {
+        let Some(query) = question else {
             let text = "this version of rmd does not support the request".into();
             return self.refuse(number, (Code::Invalid, text)).await;
         };
@@ -287,10 +278,8 @@ impl RequestReader<'_> {
             // and only the transaction's owner has received that ticket.
             WireQuery::Confirm(confirmation) => {
                 let id = wire::some_id(confirmation.id).map_err(invalid)?;
-                (
-                    ObjectQuery::Confirm(confirmation),
-                    RequestPurpose::Confirm(id),
-                )
+                let query = ObjectQuery::Confirm(confirmation);
+                (query, RequestPurpose::Confirm(id))
             }
             WireQuery::Outcome(id) => {
                 let id = wire::id_in(&id);
@@ -422,10 +411,6 @@ fn keys_in(
 fn add_charge(transaction: &OwnedTransaction, charge: PoolCharge) {
     let charges = transaction.charges.lock();
     charges.unpoisoned().push(charge);
-}
-
-fn invalid(error: wire::BadFrame) -> Denial {
-    (Code::Invalid, error.to_string())
 }
 
 fn too_busy(server: &ObjectServerHandle) -> Denial {

@@ -13,11 +13,11 @@ use super::budget::{IdentityAccount, PoolCharge, SharedPool};
 use super::driver::{ObjectEvent, ObjectQuery};
 use super::submitters::OwnerEntry;
 use crate::objects::send_queue::{Reservation, SendItem, SendQueue};
-use crate::objects::wire::frame;
 use crate::objects::wire::frame::weight::{self, PAGE_BYTES, UNIT_BYTES};
 use crate::objects::wire::pb::failure::Code;
 use crate::objects::wire::pb::response::Answer;
-use crate::objects::wire::{self, FRAME_BYTES_MAX, Said, pb};
+use crate::objects::wire::{FRAME_BYTES_MAX, Said, pb};
+use crate::objects::wire::{failed, frame};
 
 /// The state that all requests of one connection share.
 #[derive(Debug)]
@@ -90,7 +90,7 @@ impl Responder {
     }
 
     pub(super) fn fail(self, code: Code, text: impl Into<String>) {
-        self.send(failure(code, text));
+        self.send(failed(code, text));
     }
 
     /// Queues the answer and returns the send queue. The caller must then call `write` or `wake` on
@@ -109,7 +109,7 @@ impl Responder {
             let text = format!(
                 "the answer has {bytes} bytes, and at most {FRAME_BYTES_MAX} are allowed: read fewer objects at once"
             );
-            answer = failure(Code::Invalid, text);
+            answer = failed(Code::Invalid, text);
         } else if !self.charge_answer(bytes) {
             self.repeat_with_memory(server, weight::units(bytes));
             return send_queue;
@@ -145,7 +145,7 @@ impl Responder {
             (RequestPurpose::Other, _) => {}
             (_, Answer::Values(values)) => {
                 if let Err((code, text)) = server.check_values(who, values) {
-                    return Some(failure(code, text));
+                    return Some(failed(code, text));
                 }
             }
             (_, Answer::Pending(pending)) => {
@@ -156,7 +156,7 @@ impl Responder {
                 if refusal.code() == Code::Withdrawn =>
             {
                 if let Err(why) = server.check_pending(&entry.transaction) {
-                    return Some(failure(Code::NotAllowed, why));
+                    return Some(failed(Code::NotAllowed, why));
                 }
             }
             _ => {}
@@ -225,10 +225,6 @@ impl Responder {
         self.reserved.push(Box::new(owners.submission(ended)));
         owners.on_ended(ended);
     }
-}
-
-fn failure(code: Code, text: impl Into<String>) -> Answer {
-    Answer::Failure(wire::failure(code, text))
 }
 
 /// Omits the entries that do not fit into one page.

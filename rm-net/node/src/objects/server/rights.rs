@@ -180,11 +180,8 @@ impl ObjectServerHandle {
             return Ok(());
         }
         let check = |seen: &pb::Seen| self.check_key(who, Action::Read, (&seen.node, &seen.key));
-        values
-            .values
-            .iter()
-            .try_for_each(check)
-            .map_err(not_allowed)
+        let checked = values.values.iter().try_for_each(check);
+        checked.map_err(not_allowed)
     }
 
     /// Removes the objects that `who` may not see from the answer to a `Find`.

@@ -13,7 +13,8 @@ use super::ObjectServerHandle;
 use super::driver::Submission;
 use crate::context::types::OBJECT_TYPE;
 use crate::objects::marks;
-use crate::objects::wire::{self, pb};
+use crate::objects::wire::pb::failure::Code;
+use crate::objects::wire::{self, SERVERS_MAX, pb};
 use crate::sys::clock::stamp_now;
 
 /// Upper bound on a transaction's timeout. The bound is needed because the records of concurrent
@@ -71,14 +72,9 @@ impl ObjectServerHandle {
         &self,
         who: &Identity,
         run: pb::Transaction,
-    ) -> Result<Submission, (pb::failure::Code, String)> {
-        use pb::failure::Code;
-        let invalid = |error: wire::BadFrame| (Code::Invalid, error.to_string());
-        if run.parts.is_empty() || run.parts.len() > wire::SERVERS_MAX {
-            let text = format!(
-                "a transaction must involve 1 to {} object servers",
-                wire::SERVERS_MAX
-            );
+    ) -> Result<Submission, (Code, String)> {
+        if run.parts.is_empty() || run.parts.len() > SERVERS_MAX {
+            let text = format!("a transaction must involve 1 to {SERVERS_MAX} object servers");
             return Err((Code::Invalid, text));
         }
         if !run.home.is_empty() && wire::server_id_in(&run.home).map_err(invalid)? != self.id {
@@ -94,12 +90,9 @@ impl ObjectServerHandle {
             let body = wire::part_in(body).map_err(invalid)?;
             self.check_part(who, &part.node, &body)
                 .map_err(|why| (Code::NotAllowed, why))?;
-            check_marks(who, &body).map_err(|why| (Code::Invalid, why))?;
+            check_marks(who, &body).map_err(invalid)?;
             if parts.insert(part.node, Arc::new(body)).is_some() {
-                return Err((
-                    Code::Invalid,
-                    "the transaction lists an object server twice".into(),
-                ));
+                return Err(invalid("the transaction lists an object server twice"));
             }
         }
         let id = wire::some_id(run.id).map_err(invalid)?;
@@ -145,4 +138,8 @@ fn check_marks(who: &Identity, part: &Part) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+pub(super) fn invalid(error: impl ToString) -> (Code, String) {
+    (Code::Invalid, error.to_string())
 }

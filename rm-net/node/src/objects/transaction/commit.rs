@@ -94,20 +94,16 @@ impl CommitProgress<'_> {
             let confirmation = match self.ask(link, Question::Run(run), commits).await? {
                 Answer::Prepared(confirmation) => confirmation,
                 Answer::Failure(failure) if is_first && failure.code() == Code::Forgotten => {
-                    return Ok(Err(self
-                        .transaction
-                        .client
-                        .behind(&self.node, failure.number)));
+                    let client = &self.transaction.client;
+                    return Ok(Err(client.behind(&self.node, failure.number)));
                 }
                 answer => return self.conclude(link, answer).await,
             };
             if let Err(error) = self.check_holds().await {
                 return self.abort(link, error).await;
             }
-            match self
-                .ask(link, Question::Confirm(confirmation), true)
-                .await?
-            {
+            let confirm = Question::Confirm(confirmation);
+            match self.ask(link, confirm, true).await? {
                 Answer::Failure(failure) if failure.code() == Code::Nothing => {}
                 answer => return self.conclude(link, answer).await,
             }

@@ -113,10 +113,9 @@ impl Server {
     /// delay.
     fn send_on_session(&self, to: RootId, body: &Body) {
         for peer in &self.context.peers.of_node(to.node) {
-            if self.check_member(peer).is_err() {
-                continue;
+            if self.check_member(peer).is_ok() {
+                peer.send_out_of_band(body.clone());
             }
-            peer.send_out_of_band(body.clone());
         }
     }
 

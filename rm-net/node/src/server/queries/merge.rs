@@ -58,11 +58,7 @@ impl PartialAnswer {
 
     /// Adds the answer of a node that has a loan. `None` means that the node has no state.
     pub(super) fn add_debtor(&mut self, debtor: Reporter<'_>, theirs: Option<ResourceView>) {
-        let has_users = |view: &&ResourceView| {
-            view.entries
-                .iter()
-                .any(|entry| entry.kind != EntryKind::Waits)
-        };
+        let has_users = |view: &&ResourceView| listed_waits(view) < view.entries.len();
         let caches = match theirs.as_ref().filter(has_users) {
             Some(view) => listed_caches(view).saturating_add(view.omitted_caches),
             None => 1,
@@ -99,17 +95,14 @@ impl PartialAnswer {
                 }
                 let blockers = entry.behind.into_iter().take(EDGES_MAX);
                 let blockers = blockers.filter(|order| !known.behind.contains(order));
-                let blockers: Vec<_> = blockers
-                    .take(EDGES_MAX.saturating_sub(known.behind.len()))
-                    .collect();
+                let space = EDGES_MAX.saturating_sub(known.behind.len());
+                let blockers: Vec<_> = blockers.take(space).collect();
                 known.behind.extend(blockers);
                 continue;
             }
 
-            self.push(Entry {
-                via: debtor.path_of(&entry),
-                ..entry
-            });
+            entry.via = debtor.path_of(&entry);
+            self.push(entry);
         }
     }
 
@@ -131,11 +124,9 @@ impl PartialAnswer {
         });
 
         entry.attribute_to(incarnation);
-        self.push(Entry {
-            kind: EntryKind::Silent,
-            lease_left,
-            ..entry
-        });
+        entry.kind = EntryKind::Silent;
+        entry.lease_left = lease_left;
+        self.push(entry);
     }
 
     fn push(&mut self, entry: Entry) {
@@ -197,10 +188,8 @@ impl PartialAnswer {
 }
 
 fn listed_waits(view: &ResourceView) -> usize {
-    let entries = view.entries.iter();
-    entries
-        .filter(|entry| entry.kind == EntryKind::Waits)
-        .count()
+    let is_wait = |entry: &&Entry| entry.kind == EntryKind::Waits;
+    view.entries.iter().filter(is_wait).count()
 }
 
 /// Returns the number of nodes that `view` lists as only caching the resource.

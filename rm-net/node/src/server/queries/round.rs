@@ -122,15 +122,12 @@ impl<'a> Round<'a> {
             return None;
         }
 
-        let mut response = self
-            .response_by(self.heard_at.after(self.silence / 2))
-            .await;
+        let half = self.silence / 2;
+        let mut response = self.response_by(self.heard_at.after(half)).await;
         if response.is_none() {
             // The time counts from now, because this node itself may have been too busy to check.
             self.check_liveness();
-            response = self
-                .response_by(self.context.now().after(self.silence / 2))
-                .await;
+            response = self.response_by(self.context.now().after(half)).await;
         }
 
         if response.is_none() {
@@ -146,11 +143,8 @@ impl<'a> Round<'a> {
         }
 
         let timeout = deadline.min(self.ends_at).since(self.context.now());
-        let joined = self
-            .context
-            .executor
-            .within(timeout, self.responses.join_next());
-        joined.await??.ok()
+        let joined = self.responses.join_next();
+        self.context.executor.within(timeout, joined).await??.ok()
     }
 
     /// Sends a trivial query to each pending node that has none in flight.
@@ -182,9 +176,8 @@ impl<'a> Round<'a> {
         let (context, peer) = (Arc::clone(self.context), Arc::clone(&self.peers[index]));
         let timeout = self.silence * SILENCES_MAX;
         self.responses.spawn(async move {
-            let sent = context
-                .queries
-                .send(&context.executor, &peer, question, timeout);
+            let executor = &context.executor;
+            let sent = context.queries.send(executor, &peer, question, timeout);
             (index, response(sent.await))
         });
     }

@@ -147,12 +147,8 @@ impl UnixConnection {
         let mut receive = || {
             let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
             let (mut control, mut byte) = (RecvAncillaryBuffer::new(&mut space), [0]);
-            let read = recvmsg(
-                self,
-                &mut [IoSliceMut::new(&mut byte)],
-                &mut control,
-                RECV_FLAGS,
-            )?;
+            let parts = &mut [IoSliceMut::new(&mut byte)];
+            let read = recvmsg(self, parts, &mut control, RECV_FLAGS)?;
             input.extend_from_slice(&byte[..read.bytes]);
             let descriptor = control.drain().find_map(|message| match message {
                 RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),

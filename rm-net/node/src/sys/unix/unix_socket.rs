@@ -23,6 +23,8 @@ use rm_core::access::Identity;
 use rm_process::{FixedPath, Process};
 use rustix::fs::{FlockOperation, OFlags, flock};
 use tokio::net::UnixSocket;
+
+use super::file::try_lock;
 pub(crate) use tokio::net::{UnixListener, UnixStream};
 
 /// Maximum number of connections waiting to be accepted.
@@ -142,14 +144,7 @@ fn lock(path: &Path) -> io::Result<File> {
     // In a world-writable directory, another user may have planted a symbolic link.
     options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
     let file = options.open(&name)?;
-    flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(|error| {
-        if error == rustix::io::Errno::WOULDBLOCK {
-            in_use()
-        } else {
-            error.into()
-        }
-    })?;
-    Ok(file)
+    try_lock(&file)?.then_some(file).ok_or_else(in_use)
 }
 
 /// Removes a leftover socket file that has no listener. The caller must hold the lock.

@@ -13,6 +13,7 @@ use super::super::DialError;
 use super::Loaded;
 use super::files::{CertificateRole, Validity};
 use crate::error::tls_text::in_plain_words;
+use crate::sys::clock::since_1970;
 
 /// The local side of a TLS connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,10 +133,8 @@ fn theirs(why: &CertificateError, side: TlsSide, loaded: &Loaded) -> String {
 /// Explains why the peer rejected this side's certificate or connection.
 fn ours(alert: AlertDescription, side: TlsSide, loaded: &Loaded) -> String {
     let other = side.other();
-    let own = loaded
-        .certificates
-        .iter()
-        .find(|one| one.role == CertificateRole::Own);
+    let mut certificates = loaded.certificates.iter();
+    let own = certificates.find(|one| one.role == CertificateRole::Own);
     let mine = match own {
         Some(own) => format!("the certificate in {}", own.file.display()),
         None => "the certificate".into(),
@@ -187,15 +186,9 @@ fn ours(alert: AlertDescription, side: TlsSide, loaded: &Loaded) -> String {
 /// Returns a warning if one of this process's own certificates is expired or not yet valid at
 /// `now`.
 pub(super) fn out_of_date(span: &Validity, now: SystemTime) -> Option<String> {
-    let at = |moment: SystemTime| {
-        let since = moment.duration_since(SystemTime::UNIX_EPOCH);
-        utc(since.map_or(0, |since| since.as_secs()))
-    };
-    let whose = format!(
-        "the certificate {} in {}",
-        span.subject,
-        span.file.display()
-    );
+    let at = |moment| utc(since_1970(moment).as_secs());
+    let (subject, file) = (&span.subject, span.file.display());
+    let whose = format!("the certificate {subject} in {file}");
     let trouble = "peers reject this process";
 
     if now > span.not_after {
@@ -224,8 +217,7 @@ pub(super) fn expiring_before(loaded: &Loaded, limit: SystemTime) -> Vec<String>
             true => "expired",
             false => "expires",
         };
-        let since = not_after.duration_since(SystemTime::UNIX_EPOCH);
-        let at = utc(since.map_or(0, |since| since.as_secs()));
+        let at = utc(since_1970(not_after).as_secs());
         format!("{subject} in {} {verb} on {at}", file.display())
     });
     texts.collect()

@@ -182,13 +182,8 @@ pub(super) fn authorities(
         views.push(view(&certificate, role, file)?);
         let added = store.add(certificate);
         added.map_err(|error| {
-            useless(
-                file,
-                format!(
-                    "it contains no usable CA certificate: {}",
-                    in_plain_words(&error.to_string())
-                ),
-            )
+            let why = in_plain_words(&error.to_string());
+            useless(file, format!("it contains no usable CA certificate: {why}"))
         })?;
     }
     Ok(store)

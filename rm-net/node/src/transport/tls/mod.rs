@@ -33,6 +33,7 @@ use tokio::sync::Notify;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_util::sync::CancellationToken;
 
+use self::diagnosis::TlsSide;
 use self::files::{OwnCertificate, Stamp, Validity, stamp};
 use self::provider::unusable;
 use super::DialError;
@@ -416,19 +417,15 @@ impl TlsConfig {
         };
 
         let shaken = TlsConnector::from(client).connect(name, stream).await;
-        let stream = shaken
-            .map_err(|error| diagnosis::of_handshake(error, diagnosis::TlsSide::Client, &loaded))?;
+        let stream =
+            shaken.map_err(|error| diagnosis::of_handshake(error, TlsSide::Client, &loaded))?;
         let (socket, tls) = stream.into_inner();
         if tls.alpn_protocol() != Some(ALPN) {
             return Err(DialError::Tls(diagnosis::OTHER_PROTOCOL.into()));
         }
 
-        Ok(TlsStream::new(
-            Socket::tcp(socket)?,
-            tls.into(),
-            diagnosis::TlsSide::Client,
-            loaded,
-        ))
+        let socket = Socket::tcp(socket)?;
+        Ok(TlsStream::new(socket, tls.into(), TlsSide::Client, loaded))
     }
 
     /// Performs the server side of the handshake, and returns the stream and the client's identity.
@@ -437,7 +434,7 @@ impl TlsConfig {
         let server = loaded.server.clone().ok_or("there is no certificate")?;
         let shaken = TlsAcceptor::from(server).accept(stream).await;
         let stream = shaken.map_err(|error| {
-            diagnosis::of_handshake(error, diagnosis::TlsSide::Server, &loaded).to_string()
+            diagnosis::of_handshake(error, TlsSide::Server, &loaded).to_string()
         })?;
         let (socket, tls) = stream.into_inner();
         if tls.alpn_protocol() != Some(ALPN) {
@@ -449,7 +446,7 @@ impl TlsConfig {
             None => Identity::anonymous(),
         };
         let socket = Socket::tcp(socket).map_err(|error| error.to_string())?;
-        let stream = TlsStream::new(socket, tls.into(), diagnosis::TlsSide::Server, loaded);
+        let stream = TlsStream::new(socket, tls.into(), TlsSide::Server, loaded);
         Ok((stream, identity))
     }
 }

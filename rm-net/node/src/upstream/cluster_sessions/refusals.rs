@@ -109,9 +109,8 @@ impl ClusterSessions {
     fn change_refusals<R>(&self, change: impl FnOnce(&mut RefusalMap) -> R) -> R {
         let mut all = self.refusals.current.lock().unpoisoned();
         let result = change(&mut all);
-        self.context
-            .operators
-            .set_refusals(all.values().cloned().collect());
+        let refusals = all.values().cloned().collect();
+        self.context.operators.set_refusals(refusals);
         result
     }
 }

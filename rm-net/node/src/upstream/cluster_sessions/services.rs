@@ -213,11 +213,8 @@ impl ClusterSessions {
         addresses.dedup();
 
         let started = self.context.now();
-        self.others
-            .silent_since
-            .lock()
-            .unpoisoned()
-            .get_or_insert(started);
+        let silent_since = &self.others.silent_since;
+        silent_since.lock().unpoisoned().get_or_insert(started);
         let (survey, at_members) = tokio::join!(
             self.survey(SURVEY_CONNECTIONS, THOROUGH_TIMEOUT),
             self.views_at(&addresses, THOROUGH_TIMEOUT),
@@ -323,8 +320,7 @@ impl ClusterSessions {
         let (cluster, mut phase) = (Arc::clone(self), self.phase.subscribe());
         self.spawn_check(async move {
             // This cannot fail, because `cluster` owns the sender.
-            let is_connected = |phase: &ClientPhase| matches!(phase, ClientPhase::Connected { .. });
-            let _ = phase.wait_for(is_connected).await;
+            let _ = phase.wait_for(ClientPhase::is_connected).await;
 
             let survey = cluster.survey(1, SURVEY_TIMEOUT).await;
             cluster.finish_check(survey).await;

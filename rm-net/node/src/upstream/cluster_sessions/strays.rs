@@ -50,11 +50,10 @@ impl ClusterSessions {
             return Ok(());
         }
 
-        let error = survey
-            .conflict()
-            .unwrap_or_else(|| ConnectError::StrayServer {
-                endpoint: endpoint.to_owned(),
-            });
+        let stray = ConnectError::StrayServer {
+            endpoint: endpoint.to_owned(),
+        };
+        let error = survey.conflict().unwrap_or(stray);
         self.on_refusal(None, endpoint, error.clone());
         Err(error)
     }

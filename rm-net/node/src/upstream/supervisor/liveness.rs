@@ -31,21 +31,15 @@ impl Supervisor {
             let mut quiet_rounds = 0;
             loop {
                 sleep(ANSWER_TIMEOUT).await;
-                quiet_rounds = if peer.requests.take() {
-                    0
-                } else {
-                    quiet_rounds + 1
-                };
+                let has_sent = peer.requests.take();
+                quiet_rounds = if has_sent { 0 } else { quiet_rounds + 1 };
 
                 // Stop once no request waits, so that an idle client has no timer.
                 let is_due = quiet_rounds == QUIET_ROUNDS;
                 if is_due {
                     quiet_rounds = 0;
-                    if !self
-                        .context
-                        .domain()
-                        .is_some_and(|domain| Driver::of(&domain).has_waiters())
-                    {
+                    let has_waiters = |domain| Driver::of(&domain).has_waiters();
+                    if !self.context.domain().is_some_and(has_waiters) {
                         break;
                     }
                 }

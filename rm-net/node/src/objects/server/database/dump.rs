@@ -119,9 +119,9 @@ impl DatabaseSnapshot {
             };
             let (mut rows, mut bytes) = (statement.query([])?, 0);
             while let Some(row) = rows.next()? {
-                keys_in(table, row)?
-                    .iter()
-                    .try_for_each(|key| authorize(key))?;
+                for key in keys_in(table, row)? {
+                    authorize(&key)?;
+                }
                 for column in 0..chunk.columns.len() {
                     let cell = TableCell::from(row.get_ref(column)?);
                     bytes += cell.encoded_len() + 2;

@@ -251,9 +251,7 @@ impl Log {
         self.delete_marker();
         self.database.busy_timeout(Duration::ZERO)?;
         let sql = "PRAGMA wal_checkpoint(TRUNCATE)";
-        let is_busy = self
-            .database
-            .query_row(sql, [], |row| row.get::<_, bool>(0));
+        let is_busy: Result<bool, _> = self.database.query_row(sql, [], |row| row.get(0));
         self.database.busy_timeout(BUSY_TIMEOUT)?;
         if is_busy? {
             return Err(fault.into());

@@ -29,16 +29,17 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::ops::Range;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use rm_txn::{Attempt, ServerId, TransactionId, Version};
 use rusqlite::params;
 use serde::{Deserialize, Serialize};
 
 use super::check::{self, ServerName};
-use super::{FILE, Log, number, out, server, since_2020};
+use super::{FILE, Log, number, out, server, server_at, since_2020};
 use crate::sys::clock::stamp_now;
 use crate::sys::durable::{publish, stage_private};
+use crate::sys::inode::created;
 use crate::sys::os::file::inode;
 
 const LOG_TARGET: &str = "rm_net::objects::home::log::identity";
@@ -133,10 +134,8 @@ impl Log {
             if let Some(record) = witnessed {
                 log.compare(record, "the data directory")?;
             }
-            if log
-                .meta::<String>("file")?
-                .is_some_and(|known| known != file)
-            {
+            let known = log.meta::<String>("file")?;
+            if known.is_some_and(|known| known != file) {
                 tracing::warn!(
                     target: LOG_TARGET,
                     "the object database is a copy, and lacks any changes that the original has \
@@ -159,13 +158,8 @@ impl Log {
         let Ok(file) = fs::metadata(self.files.dir().join(FILE)) else {
             return String::new();
         };
-        let created = file.created().ok();
-        let created = created.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        format!(
-            "{} {}",
-            inode(&file).number,
-            created.unwrap_or_default().as_nanos()
-        )
+        let created = created(&file).unwrap_or_default();
+        format!("{} {}", inode(&file).number, created.as_nanos())
     }
 
     /// Returns a description of the mismatch if this database conflicts with the record `known`.
@@ -257,9 +251,8 @@ impl Log {
     }
 
     fn begin_generation(&mut self) -> rusqlite::Result<()> {
-        let known = self
-            .meta_number("contradicted")?
-            .max(self.lineage.generation);
+        let contradicted = self.meta_number("contradicted")?;
+        let known = contradicted.max(self.lineage.generation);
         self.lineage.generation = micros_since_2020().max(known.saturating_add(1));
         self.set_meta("generation", out(self.lineage.generation))?;
         self.delete_meta("suspended")?;
@@ -355,16 +348,14 @@ impl Log {
         let sql = "SELECT node, home, generation, version FROM owners UNION ALL
                    SELECT node, home, 0, 0 FROM places
                    WHERE address != '' AND node NOT IN (SELECT node FROM owners)";
-        let mut owners = self.database.prepare(sql)?;
-        let owners = owners.query_map([], |row| {
+        self.all(sql, [], |row| {
             let record = OwnerRecord {
-                server: server(&row.get::<_, Vec<u8>>(1)?),
+                server: server_at(row, 1)?,
                 generation: number(row, 2)?,
                 version: number(row, 3)?,
             };
             Ok((row.get(0)?, record))
-        })?;
-        owners.collect()
+        })
     }
 
     /// Records another server's database identity as part of the current write.

@@ -153,10 +153,8 @@ impl Restore {
         }
         let columns: Vec<_> = rows.columns.iter().map(|name| quoted(name)).collect();
         let (table, values) = (quoted(&rows.table), vec!["?"; columns.len()].join(", "));
-        let sql = format!(
-            "INSERT INTO {table} ({}) VALUES ({values})",
-            columns.join(", ")
-        );
+        let columns = columns.join(", ");
+        let sql = format!("INSERT INTO {table} ({columns}) VALUES ({values})");
         let mut insert = self.staged()?.prepare(&sql).map_err(|error| {
             OfflineError::Refused(format!("{error}: use the rmctl that made the backup"))
         })?;
@@ -314,9 +312,8 @@ impl Restore {
         if !FILES.iter().any(|name| self.dir.file(name).exists()) {
             return Ok(None);
         }
-        let aside = self
-            .dir
-            .file(&format!("replaced-{}", since_2020().as_millis()));
+        let name = format!("replaced-{}", since_2020().as_millis());
+        let aside = self.dir.file(&name);
         create_private_dir(&aside)?;
         let moved = (|| {
             if let Some(mut log) = found(fs::File::open(self.dir.file(FILES[1])))? {

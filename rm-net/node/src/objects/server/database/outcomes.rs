@@ -19,7 +19,7 @@ const FORGET_BATCH: i64 = 1_024;
 
 impl Log {
     pub(super) fn load_outcomes(&mut self) -> rusqlite::Result<()> {
-        self.horizon = self.meta::<i64>("horizon")?.unwrap_or(0).cast_unsigned();
+        self.horizon = self.meta_number("horizon")?;
         self.repair_horizon()?;
         // A stored database may lack this column.
         if !self.database.column_exists(None, "outcomes", "sums")? {
@@ -28,7 +28,7 @@ impl Log {
         }
         let count = "SELECT count(*) FROM outcomes";
         self.outcomes = self.database.query_row(count, [], |row| row.get(0))?;
-        self.last_deletion = self.meta::<i64>("version")?.unwrap_or(0).cast_unsigned();
+        self.last_deletion = self.meta_number("version")?;
         Ok(())
     }
 
@@ -41,7 +41,7 @@ impl Log {
         let latest = now.saturating_add(ahead);
         // Do not lower a valid horizon just because the clock was set back. `run` holds the time of
         // the most recent start, so a value in the future reveals that this happened.
-        let started = self.meta::<i64>("run")?.unwrap_or(0).cast_unsigned();
+        let started = self.meta_number("run")?;
         let started = super::TO_2020 + std::time::Duration::from_millis(started);
         if self.horizon <= latest || started.as_nanos() > u128::from(now) {
             return Ok(());
@@ -95,11 +95,8 @@ impl Log {
         self.write("DELETE FROM outcomes WHERE stamp <= ?", [highest]);
         self.outcomes -= FORGET_BATCH;
         self.horizon = self.horizon.max(highest.cast_unsigned());
-        let horizon = out(self.horizon);
-        self.write(
-            "INSERT OR REPLACE INTO meta VALUES ('horizon', ?)",
-            [horizon],
-        );
+        let sql = "INSERT OR REPLACE INTO meta VALUES ('horizon', ?)";
+        self.write(sql, [out(self.horizon)]);
     }
 
     /// Looks up the outcome of a transaction that this server coordinated. Reports errors directly,
@@ -121,9 +118,8 @@ impl Log {
     /// record of this server's completed part still exists.
     pub(crate) fn participated(&self, id: TransactionId) -> Option<Version> {
         let sql = "SELECT version FROM parts WHERE stamp = ? AND client = ? AND state = ?";
-        let found = self.one(sql, params![out(id.stamp), out(id.client), DONE], |row| {
-            number(row, 0)
-        });
+        let key = params![out(id.stamp), out(id.client), DONE];
+        let found = self.one(sql, key, |row| number(row, 0));
         found.filter(|version| *version > 0)
     }
 }

@@ -48,25 +48,18 @@ impl Storage for Log {
     }
 
     fn prepare(&mut self, id: PartId, attempt: Attempt, part: &Part) {
+        let (coordinator, stamp, client) = part_key(id);
+        let (run, number) = (out(attempt.run), out(attempt.number));
+        let part = wire::part_out(part).encode_to_vec();
         self.write(
             "INSERT OR REPLACE INTO parts VALUES (?, ?, ?, ?, ?, ?, ?, NULL)",
-            params![
-                id.coordinator.0.to_be_bytes(),
-                out(id.transaction.stamp),
-                out(id.transaction.client),
-                out(attempt.run),
-                out(attempt.number),
-                PREPARED,
-                wire::part_out(part).encode_to_vec(),
-            ],
+            params![coordinator, stamp, client, run, number, PREPARED, part],
         );
     }
 
     fn abandon(&mut self, id: PartId) {
-        self.write(
-            "DELETE FROM parts WHERE coordinator = ? AND stamp = ? AND client = ?",
-            part_key(id),
-        );
+        let sql = "DELETE FROM parts WHERE coordinator = ? AND stamp = ? AND client = ?";
+        self.write(sql, part_key(id));
     }
 
     fn apply(&mut self, id: PartId, version: Version) -> Applied {
@@ -96,26 +89,16 @@ impl Storage for Log {
     }
 
     fn commit(&mut self, record: &CommitRecord, own: &Part, sums: &[Seen]) -> Applied {
-        let (stamp, client) = (
-            out(record.transaction.stamp),
-            out(record.transaction.client),
-        );
+        let stamp = out(record.transaction.stamp);
+        let client = out(record.transaction.client);
         let version = out(record.version);
         self.decided.push(record.transaction);
         self.record_outcome(record.transaction, record.version, sums);
         if !record.owed.is_empty() {
             let (run, number) = (out(record.attempt.run), out(record.attempt.number));
-            self.write(
-                "INSERT INTO commits VALUES (?, ?, ?, ?, ?, ?)",
-                params![
-                    run,
-                    number,
-                    stamp,
-                    client,
-                    version,
-                    server_ids_out(&record.owed)
-                ],
-            );
+            let sql = "INSERT INTO commits VALUES (?, ?, ?, ?, ?, ?)";
+            let owed = server_ids_out(&record.owed);
+            self.write(sql, params![run, number, stamp, client, version, owed]);
         }
         if !self.participants.are_affected_by(own) {
             self.change(own, record.version);
@@ -143,29 +126,22 @@ impl Storage for Log {
     fn strike(&mut self, attempt: Attempt, owed: &BTreeSet<ServerId>) {
         let (run, number) = (out(attempt.run), out(attempt.number));
         if owed.is_empty() {
-            self.write(
-                "DELETE FROM commits WHERE run = ? AND number = ?",
-                [run, number],
-            );
+            let sql = "DELETE FROM commits WHERE run = ? AND number = ?";
+            self.write(sql, [run, number]);
         } else {
-            self.write(
-                "UPDATE commits SET owed = ? WHERE run = ? AND number = ?",
-                params![server_ids_out(owed), run, number],
-            );
+            let sql = "UPDATE commits SET owed = ? WHERE run = ? AND number = ?";
+            self.write(sql, params![server_ids_out(owed), run, number]);
         }
     }
 
     fn pass(&mut self, coordinator: ServerId, over: Attempt) {
         let server = coordinator.0.to_be_bytes();
         let (run, number) = (out(over.run), out(over.number));
-        self.write(
-            "DELETE FROM parts WHERE coordinator = ? AND state = ? AND (run, number) < (?, ?)",
-            params![server, DONE, run, number],
-        );
-        self.write(
-            "INSERT OR REPLACE INTO over VALUES (?, ?, ?)",
-            params![server, run, number],
-        );
+        let sql =
+            "DELETE FROM parts WHERE coordinator = ? AND state = ? AND (run, number) < (?, ?)";
+        self.write(sql, params![server, DONE, run, number]);
+        let sql = "INSERT OR REPLACE INTO over VALUES (?, ?, ?)";
+        self.write(sql, params![server, run, number]);
     }
 }
 
@@ -201,9 +177,6 @@ impl Log {
 }
 
 fn part_key(id: PartId) -> ([u8; 16], i64, i64) {
-    (
-        id.coordinator.0.to_be_bytes(),
-        out(id.transaction.stamp),
-        out(id.transaction.client),
-    )
+    let TransactionId { stamp, client } = id.transaction;
+    (id.coordinator.0.to_be_bytes(), out(stamp), out(client))
 }

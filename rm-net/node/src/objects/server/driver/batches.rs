@@ -24,11 +24,8 @@ impl ObjectDriver {
             self.log.begin();
             // Handle timers first, so that no read times out after it has been evaluated.
             self.ring();
-            let rest = if self.server.has_backlog() {
-                0
-            } else {
-                BATCH_MAX
-            };
+            let has_backlog = self.server.has_backlog();
+            let rest = if has_backlog { 0 } else { BATCH_MAX };
             for event in first.into_iter().chain(inbox.try_iter().take(rest)) {
                 if let ObjectEvent::Stop(done) = event {
                     stopped = Some(done);

@@ -7,7 +7,9 @@ use rm_txn::{Effect, Input, Known, Message, Outcome, Refusal, Say, ServerId, Tra
 
 use super::{Broken, ObjectDriver, ObjectEvent, ObjectQuery, RECOVERY_INTERVAL};
 use crate::objects::server::Responder;
-use crate::objects::wire::{self, pb};
+use crate::objects::wire::pb::failure::Code;
+use crate::objects::wire::pb::response::Answer;
+use crate::objects::wire::{self};
 
 const LOG_TARGET: &str = "rm_net::objects::home::driver::failure";
 
@@ -17,12 +19,14 @@ const WAITING_MAX: usize = 8;
 impl ObjectDriver {
     /// Handles an event while the disk cannot be written.
     pub(super) fn take_while_broken(&mut self, event: ObjectEvent, why: String, is_readable: bool) {
-        use pb::failure::Code::Unavailable;
         match event {
             ObjectEvent::Asked(ObjectQuery::Outcome(id), reply)
                 if self.log.in_doubt().contains(id) =>
             {
-                reply.fail(Unavailable, format!("its outcome is not known yet: {why}"));
+                reply.fail(
+                    Code::Unavailable,
+                    format!("its outcome is not known yet: {why}"),
+                );
             }
             ObjectEvent::Asked(
                 query @ (ObjectQuery::Read(_) | ObjectQuery::Outcome(_) | ObjectQuery::Pending),
@@ -33,13 +37,11 @@ impl ObjectDriver {
             }
             // The disk failure ended the attempt. The client learns the outcome when it resubmits
             // the transaction.
-            ObjectEvent::Asked(ObjectQuery::Confirm(_), reply) => {
-                reply.fail(pb::failure::Code::Nothing, why)
-            }
+            ObjectEvent::Asked(ObjectQuery::Confirm(_), reply) => reply.fail(Code::Nothing, why),
             ObjectEvent::Asked(ObjectQuery::Run(run), reply) => {
                 self.fail(run.id, vec![reply], &why)
             }
-            ObjectEvent::Asked(_, reply) => reply.fail(Unavailable, why),
+            ObjectEvent::Asked(_, reply) => reply.fail(Code::Unavailable, why),
             ObjectEvent::Input(Input::Message { from, message })
                 if matches!(message.say, Say::Lock { .. }) =>
             {
@@ -63,14 +65,18 @@ impl ObjectDriver {
         tracing::error!(target: LOG_TARGET, %error, "cannot write to the object database: transactions will fail until the disk works again");
         let why = self.cannot_write(error);
         for effect in std::mem::take(&mut self.effects) {
-            match effect {
-                Effect::Send { to, message } if matches!(message.say, Say::Locked { .. }) => {
-                    let why = why.as_str().into();
-                    self.refuse_lock(to, message, Refusal::Unavailable { why });
-                }
-                _ => {}
+            if let Effect::Send { to, message } = effect
+                && matches!(message.say, Say::Locked { .. })
+            {
+                let why = why.as_str().into();
+                self.refuse_lock(to, message, Refusal::Unavailable { why });
             }
         }
+        self.restart(why);
+    }
+
+    /// Fails the pending requests with `why`, and starts again from the contents of the database.
+    pub(super) fn restart(&mut self, why: String) {
         self.broken = Some(Broken {
             why,
             until: Instant::now(),
@@ -100,19 +106,15 @@ impl ObjectDriver {
     /// the disk failed. While its outcome is unknown, the clients keep waiting, and a client that
     /// times out reports an unknown outcome.
     pub(super) fn fail(&mut self, id: TransactionId, replies: Vec<Responder>, why: &str) {
-        use pb::response::Answer;
         if replies.is_empty() {
             return;
         }
-        let failure = |code, text| Answer::Failure(wire::failure(code, text));
         let known = self.log.known(id).ok();
         let answer = match known.filter(|_| !self.log.in_doubt().contains(id)) {
             Some(Known::Committed(version, sums)) => {
                 self.outcome_out(Outcome::Committed(version, sums))
             }
-            Some(Known::Nothing | Known::Refused) => {
-                failure(pb::failure::Code::Unavailable, why.to_owned())
-            }
+            Some(Known::Nothing | Known::Refused) => wire::failed(Code::Unavailable, why),
             Some(Known::Forgotten) => self.outcome_out(Outcome::Forgotten),
             None => {
                 let waiting = self.clients.entry(id).or_default();
@@ -140,14 +142,14 @@ impl ObjectDriver {
             self.fail(id, replies, &why);
         }
         for (_, reply) in self.reads.drain() {
-            reply.fail(pb::failure::Code::Unavailable, why.clone());
+            reply.fail(Code::Unavailable, why.clone());
         }
         for (reply, answer) in self.answers.drain(..) {
             let note = match answer {
-                pb::response::Answer::Settled(_) => "; the request may still take effect",
+                Answer::Settled(_) => "; the request may still take effect",
                 _ => "",
             };
-            reply.fail(pb::failure::Code::Unavailable, format!("{why}{note}"));
+            reply.fail(Code::Unavailable, format!("{why}{note}"));
         }
         self.awaiting.clear();
         self.effects.clear();

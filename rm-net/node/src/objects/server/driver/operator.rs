@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use rm_txn::{Input, Message, PendingView, Role, Say, ServerId, TransactionId};
 
 use super::{ObjectDriver, StalledTransaction};
+use crate::objects::wire::pb::response::Answer;
 use crate::objects::wire::{self, pb};
 use crate::sys::clock::stamp_now;
 
@@ -13,11 +14,7 @@ const PENDING_SHOWN: usize = 1_000;
 
 impl ObjectDriver {
     pub(super) fn pending(&self) -> pb::PendingList {
-        let names = self
-            .handle
-            .upgrade()
-            .map(|handle| handle.addresses.names())
-            .unwrap_or_default();
+        let names = self.names();
         let own = names.get(&self.server.id()).cloned().unwrap_or_default();
         let awaiting = self.awaiting.values().map(|awaiting| awaiting.entry(&own));
         let views = self.server.pending().map(|view| entry_out(view, &names));
@@ -31,9 +28,8 @@ impl ObjectDriver {
 
     /// Applies an operator's decision about a transaction whose coordinator or participant is
     /// permanently lost.
-    pub(super) fn settle(&mut self, settlement: pb::Settlement) -> pb::response::Answer {
-        use pb::response::Answer;
-        let nothing = |text: &str| Answer::Failure(wire::failure(pb::failure::Code::Nothing, text));
+    pub(super) fn settle(&mut self, settlement: pb::Settlement) -> Answer {
+        let nothing = |text: &str| wire::failed(pb::failure::Code::Nothing, text);
         let Some(transaction) = settlement.id.as_ref().map(wire::id_in) else {
             return nothing("the request has no transaction ID");
         };
@@ -57,10 +53,9 @@ impl ObjectDriver {
                 0 => self.server.version() + 1,
                 known => known,
             };
-            let say = if settlement.is_committed {
-                Say::Commit { version }
-            } else {
-                Say::Unlock
+            let say = match settlement.is_committed {
+                true => Say::Commit { version },
+                false => Say::Unlock,
             };
             (view.coordinator, view, say)
         };
@@ -105,11 +100,10 @@ fn age(id: TransactionId) -> u64 {
 fn entry_out(view: PendingView, names: &BTreeMap<ServerId, String>) -> pb::PendingEntry {
     use pb::pending_entry::Role as Out;
     let name = |server: &ServerId| {
-        names
-            .get(server)
-            .cloned()
-            .unwrap_or_else(|| server.to_string())
+        let known = names.get(server).cloned();
+        known.unwrap_or_else(|| server.to_string())
     };
+    let awaited = view.waits_for.iter();
     let role = match view.role {
         Role::Collecting => Out::Collecting,
         Role::Committed => Out::Committed,
@@ -123,12 +117,8 @@ fn entry_out(view: PendingView, names: &BTreeMap<ServerId, String>) -> pb::Pendi
         coordinator: wire::server_id_out(view.coordinator),
         coordinator_node: name(&view.coordinator),
         keys: view.keys.iter().map(wire::key_out).collect(),
-        waits_for: view.waits_for.iter().map(name).collect(),
-        waits_for_ids: view
-            .waits_for
-            .iter()
-            .map(|server| wire::server_id_out(*server))
-            .collect(),
+        waits_for: awaited.clone().map(name).collect(),
+        waits_for_ids: awaited.copied().map(wire::server_id_out).collect(),
         behind: view.behind.map(wire::id_out),
         label: view.label.to_string(),
         age_nanos: age(view.transaction),
