@@ -22,7 +22,7 @@ use crate::sys::executor::Executor;
 use crate::upstream::cluster_sessions::ClusterSessions;
 use crate::upstream::supervisor::ClientPhase;
 
-mod builder;
+pub(crate) mod builder;
 mod exit;
 mod model;
 mod readiness;

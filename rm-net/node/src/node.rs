@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use rm_core::access::Rules;
 use rm_core::driver::Driver;
 use rm_core::runtime::{Domain, Scope, ShutdownReport, Totals};
-use rm_core::wait_histogram::Waits;
 use tokio::sync::watch;
 
 use crate::context::domain::TRY_LIMIT;
@@ -18,12 +17,13 @@ use crate::context::{NodeContext, in_process};
 #[cfg(feature = "etcd")]
 use crate::node::member::ClusterMember;
 use crate::server::Server;
-use crate::sys::executor::{Executor, Threads};
+use crate::sys::executor::Threads;
 use crate::transport::{Address, Listeners};
 use crate::upstream::cluster_sessions::ClusterSessions;
 use crate::upstream::supervisor::ClientPhase;
 
-mod builder;
+pub(crate) mod builder;
+pub(crate) mod ext;
 mod idle_loans;
 mod management;
 #[cfg(feature = "etcd")]
@@ -184,15 +184,6 @@ impl Node {
         self.member.as_ref()?.registration()
     }
 
-    /// Returns a histogram of how long debtors waited for this node's grants.
-    pub(crate) fn waits(&self) -> Waits {
-        #[cfg(feature = "etcd")]
-        if let Some(registration) = self.registration() {
-            return registration.domain.waits();
-        }
-        self.domain.waits()
-    }
-
     /// Returns all addresses that the node listens on.
     #[must_use]
     pub fn addresses(&self) -> &[Address] {
@@ -234,17 +225,6 @@ impl Node {
         }
         let phase = self.phase.as_ref();
         phase.is_none_or(|phase| phase.borrow().is_connected())
-    }
-
-    /// Stops denying client requests during shutdown. The requests instead wait for the server that
-    /// replaces this one, as they do after a crash, or until they time out.
-    pub(crate) fn leave_clients_waiting(&self) {
-        self.context.leave_clients_waiting();
-    }
-
-    /// Makes the node report that it is draining, even if no operator requested it.
-    pub(crate) fn announce_end(&self, within: Duration) {
-        self.context.operators.order_drain(within);
     }
 
     /// Gracefully shuts down all of the node's resources. Call this before [`stop`](Self::stop).
@@ -385,21 +365,6 @@ impl Node {
         if let Some(server) = &self.server {
             server.enforce();
         }
-    }
-
-    /// Returns the executor that runs the node's sessions.
-    pub(crate) fn executor(&self) -> &Executor {
-        &self.context.executor
-    }
-
-    /// Returns `true` if access rules are configured.
-    pub(crate) fn has_rules(&self) -> bool {
-        self.context.rules.has_any()
-    }
-
-    /// Returns the current access rules.
-    pub(crate) fn rules(&self) -> Arc<Rules> {
-        self.context.rules.present()
     }
 
     /// Hands this member's resources over to the other members and leaves the cluster, waiting at

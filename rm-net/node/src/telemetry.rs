@@ -127,7 +127,7 @@ pub(crate) fn publish(parts: &[NodePart<'_>]) {
     let mut all: BTreeMap<&'static str, Totals> = BTreeMap::new();
     let mut sessions = 0;
     for part in parts {
-        let mut told = part.telemetry.lock();
+        let mut told = part.telemetry.told.lock().unpoisoned();
         sessions += part.sessions;
         for (name, totals) in part.domain.totals_by_type() {
             let cached = told.cached.entry(name).or_default();
@@ -141,12 +141,6 @@ pub(crate) fn publish(parts: &[NodePart<'_>]) {
         set_gauges(name, &totals);
     }
     gauge!(names::SESSIONS.name).set(sessions as f64);
-}
-
-impl Telemetry {
-    fn lock(&self) -> std::sync::MutexGuard<'_, PublishedCounts> {
-        self.told.lock().unpoisoned()
-    }
 }
 
 /// Returns how much a counter has increased since it was last published, and updates `told`.

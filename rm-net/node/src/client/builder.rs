@@ -149,16 +149,6 @@ impl ClientBuilder {
         }
     }
 
-    pub(crate) const fn only_prefetched(mut self) -> Self {
-        self.uses_only_prefetches = true;
-        self
-    }
-
-    pub(crate) const fn without_exit_handler(mut self) -> Self {
-        self.has_exit_handler = false;
-        self
-    }
-
     /// Sets the name that identifies this client to the server and to operators. It must be 1 to
     /// 255 bytes long. A name that has a meaning in the protocol, such as one that starts with
     /// `operator@`, is put in square brackets.
@@ -250,11 +240,6 @@ impl ClientBuilder {
     #[must_use]
     pub fn reclaim_on_exit(mut self, is_enabled: bool) -> Self {
         self.exit_proof = is_enabled.then_some(ExitProof::OwnProcess);
-        self
-    }
-
-    pub(crate) fn reclaim_on_signal(mut self, event: Arc<OwnedFd>) -> Self {
-        self.exit_proof = Some(ExitProof::Signaled(event));
         self
     }
 
@@ -458,5 +443,39 @@ impl Future for ConnectRequest {
 impl fmt::Debug for ConnectRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ConnectRequest").finish_non_exhaustive()
+    }
+}
+
+/// Internal methods of [`ClientBuilder`].
+pub trait ClientBuilderExt {
+    /// Makes a server on a Unix socket reclaim the client's locks when the eventfd `event` becomes
+    /// readable, instead of when this process exits.
+    #[must_use]
+    fn reclaim_on_signal(self, event: Arc<OwnedFd>) -> Self;
+
+    /// Leaves the return of credit at the exit of the process to the caller.
+    #[must_use]
+    fn without_exit_handler(self) -> Self;
+
+    /// Declares that the client uses only the resources that it prefetches, so that it can defer its
+    /// sessions with the other members.
+    #[must_use]
+    fn only_prefetched(self) -> Self;
+}
+
+impl ClientBuilderExt for ClientBuilder {
+    fn reclaim_on_signal(mut self, event: Arc<OwnedFd>) -> Self {
+        self.exit_proof = Some(ExitProof::Signaled(event));
+        self
+    }
+
+    fn without_exit_handler(mut self) -> Self {
+        self.has_exit_handler = false;
+        self
+    }
+
+    fn only_prefetched(mut self) -> Self {
+        self.uses_only_prefetches = true;
+        self
     }
 }

@@ -177,12 +177,10 @@ impl EtcdConnection {
         lease: i64,
     ) -> Result<Answer, CoordinatorError> {
         let Transaction { compares, changes } = transaction;
+        let compare = compares.iter().map(|compare| self.compare(compare));
         let success = changes.iter().map(|change| self.change(change, lease));
         let request = pb::TxnRequest {
-            compare: compares
-                .iter()
-                .map(|compare| self.compare(compare))
-                .collect(),
+            compare: compare.collect(),
             success: success.collect(),
         };
         let answer: pb::TxnResponse = self.call(TXN, request).await?;
@@ -449,8 +447,7 @@ impl EtcdConnection {
             _ => {
                 let text = chain(status.message(), status.source());
                 if is_tls_error(&text) {
-                    let what = in_plain_words(&text);
-                    CoordinatorError::Tls { endpoint, what }
+                    tls_error(&endpoint, in_plain_words(&text))
                 } else if self.is_secure && text.contains("closed") {
                     // A server rejects a client certificate after the handshake by closing the
                     // connection without an error message.
@@ -498,11 +495,15 @@ pub(super) fn unreachable(endpoint: &str, what: String) -> CoordinatorError {
     CoordinatorError::Unreachable { endpoint, what }
 }
 
+pub(super) fn tls_error(endpoint: &str, what: String) -> CoordinatorError {
+    let endpoint = endpoint.into();
+    CoordinatorError::Tls { endpoint, what }
+}
+
 pub(super) fn reach_error(endpoint: &str, url: &str, error: &dyn Error) -> CoordinatorError {
     let what = chain(&error.to_string(), error.source());
     if url.starts_with("https://") && is_tls_error(&what) {
-        let (endpoint, what) = (endpoint.into(), in_plain_words(&what));
-        CoordinatorError::Tls { endpoint, what }
+        tls_error(endpoint, in_plain_words(&what))
     } else {
         unreachable(endpoint, what)
     }

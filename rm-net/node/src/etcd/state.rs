@@ -47,20 +47,6 @@ pub struct State {
 }
 
 impl State {
-    /// Returns the state of a standalone server. The server is permanently the only member of
-    /// `view`, and it uses the view's epoch as its registration number.
-    #[must_use]
-    pub fn standalone(view: View) -> Self {
-        let reg = u64::from(view.epoch());
-        Self {
-            view: Some(Arc::new(view)),
-            good_until: Some(Time::MAX),
-            connected: true,
-            reg: Some(reg),
-            ..Self::default()
-        }
-    }
-
     /// Returns `true` if the membership is valid at `now`.
     #[must_use]
     pub fn is_good(&self, now: Time) -> bool {

@@ -19,6 +19,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tower_service::Service;
 
+use super::client::tls_error;
 use super::config::{EtcdConfig, EtcdTls};
 use crate::error::etcd::CoordinatorError;
 use crate::error::tls_text::in_plain_words;
@@ -126,9 +127,4 @@ fn read(path: &Path) -> Result<String, CoordinatorError> {
 fn file_error(path: &Path, what: &str) -> CoordinatorError {
     let (path, what) = (path.into(), what.into());
     CoordinatorError::File { path, what }
-}
-
-fn tls_error(endpoint: &str, what: String) -> CoordinatorError {
-    let endpoint = endpoint.into();
-    CoordinatorError::Tls { endpoint, what }
 }

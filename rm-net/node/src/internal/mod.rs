@@ -16,10 +16,11 @@ mod methods;
 pub use self::client::{ClientExt, client_in_model};
 #[cfg(feature = "rustls")]
 pub use self::methods::TlsConfigExt;
-pub use self::methods::{
-    ClientBuilderExt, ConnectErrorExt, NodeBuilderExt, NodeExt, OperatorExt, TransportExt,
-};
+pub use self::methods::{ConnectErrorExt, OperatorExt, TransportExt};
+pub use crate::client::builder::ClientBuilderExt;
 pub use crate::context::promises::Promise;
+pub use crate::node::builder::NodeBuilderExt;
+pub use crate::node::ext::NodeExt;
 
 // The way in which a blocked Python thread reads its own answer.
 pub use crate::peer::direct_reader::blocking::AnswerReader;

@@ -6,12 +6,8 @@ use rm_core::id::NodeId;
 use rm_core::inspect::{Answer, Query, StatusView};
 #[cfg(feature = "etcd")]
 use rm_core::inspect::{MembersView, NodeRole, NodeState};
-#[cfg(feature = "etcd")]
-use rm_core::runtime::Host as _;
-use rm_core::view::RootId;
 
 use super::Node;
-use crate::error::InspectError;
 
 impl Node {
     /// Returns the node's status. If the node is not listening, or is not registered with its
@@ -74,35 +70,6 @@ impl Node {
             Some(server) => server.answer(None, query).await,
             None => self.answer_locally(&query),
         }
-    }
-
-    /// Returns `true` if this node is a cluster member that grants at least part of its share.
-    pub(crate) fn is_granting_member(&self) -> bool {
-        #[cfg(feature = "etcd")]
-        if let Some(registration) = self.registration() {
-            let (lender, now) = (registration.server.lender(), self.context.now());
-            return lender.is_some_and(|lender| lender.is_granting(now));
-        }
-        false
-    }
-
-    /// Sends a read-only query to another cluster member. Cancel safe.
-    ///
-    /// # Errors
-    ///
-    /// Fails if there is no session with the member, the query times out, or the member's access
-    /// rules forbid it.
-    pub(crate) async fn ask_member(
-        &self,
-        member: RootId,
-        query: Query,
-    ) -> Result<Answer, InspectError> {
-        #[cfg(feature = "etcd")]
-        if let Some(own) = &self.member {
-            return own.ask(member, query).await;
-        }
-        let _ = (member, query);
-        Err(InspectError::Unavailable)
     }
 
     /// Answers a query on a node that does not serve clients.

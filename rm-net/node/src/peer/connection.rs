@@ -183,14 +183,15 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(
-        number: u64,
-        stream: Stream,
-        inbox: Inbox,
-        permit: Option<ConnectionPermit>,
-        outgoing: Option<MadeConnection>,
-    ) -> Self {
-        let pacing = match stream.limit_unsent(UNSENT_BYTES_MAX) {
+    /// Takes over `pending`. Its identity is not kept, because only the session's own identity may
+    /// resume the session.
+    pub(super) fn new(number: u64, mut pending: PendingConnection) -> Self {
+        // The peer has been admitted, so it may now send large frames.
+        if pending.hello.is_some() {
+            pending.codec.on_session();
+        }
+
+        let pacing = match pending.stream.limit_unsent(UNSENT_BYTES_MAX) {
             true => Pacing::Ready,
             false => Pacing::Off,
         };
@@ -198,17 +199,17 @@ impl Connection {
         let mut codec = PacketCodec::new();
         codec.on_session();
         Self {
-            _outgoing: outgoing,
+            _outgoing: pending.outgoing,
             number,
-            stream,
-            inbox: Mutex::new(inbox),
+            stream: pending.stream,
+            inbox: Mutex::new(Inbox::new(pending.codec, pending.input)),
             output: SharedWriter::new(WriteBuffer {
                 codec,
                 bytes: BytesMut::new(),
                 sent_epoch: 0,
                 pacing,
             }),
-            _permit: permit,
+            _permit: pending.permit,
         }
     }
 

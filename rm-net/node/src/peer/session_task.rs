@@ -18,7 +18,7 @@ use rm_protocol::session::packet::{Body, RefuseCode};
 use rm_protocol::session::{CreditorSession, EndReason, SessionEffects};
 
 use super::ending::Ending;
-use super::inbox::{Inbox, InputFailure};
+use super::inbox::InputFailure;
 use super::reading::{Reading, TIME_SLICE};
 use super::timer::Alarm;
 use super::{Handler, NextConnection, Peer, forward_effects};
@@ -129,26 +129,8 @@ impl Peer {
 
     /// Makes `pending` the session's connection, using the session's current connection number.
     fn install(&self, pending: PendingConnection) -> Box<Reading> {
-        let PendingConnection {
-            stream,
-            // This is the same as the session's identity, because only that identity may resume the
-            // session.
-            identity: _,
-            mut codec,
-            input,
-            hello,
-            permit,
-            outgoing,
-        } = pending;
-
-        // The peer has been admitted, so it may now send large frames.
-        if hello.is_some() {
-            codec.on_session();
-        }
-
         let number = self.state().connection;
-        let inbox = Inbox::new(codec, input);
-        let connection = Arc::new(Connection::new(number, stream, inbox, permit, outgoing));
+        let connection = Arc::new(Connection::new(number, pending));
         *self.connection.write().unpoisoned() = Some(Arc::clone(&connection));
         Reading::new(connection)
     }

@@ -37,7 +37,7 @@ pub(crate) async fn greet(
 ) -> io::Result<Option<Body>> {
     send(stream, Body::Hello(hello)).await?;
 
-    // The answer may be a view, which can exceed the size limit of a first frame.
+    // A view can exceed the frame limit for peers without a session.
     let mut codec = PacketCodec::new();
     codec.on_session();
     loop {

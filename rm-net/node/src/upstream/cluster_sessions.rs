@@ -216,13 +216,10 @@ impl ClusterSessions {
         query: Query,
         timeout: Duration,
     ) -> Result<Answer, InspectError> {
-        let context = &self.context;
-        let peer = id.and_then(|id| context.peers.get(id));
+        let (queries, executor) = (&self.context.queries, &self.context.executor);
+        let peer = id.and_then(|id| self.context.peers.get(id));
         let peer = peer.ok_or(InspectError::Unavailable)?;
-        let answer = context
-            .queries
-            .ask(&context.executor, &peer, query, timeout);
-        answer.await
+        queries.ask(executor, &peer, query, timeout).await
     }
 
     /// Registers the initial session as the session with member `root`. Returns the token that is

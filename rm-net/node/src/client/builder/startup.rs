@@ -12,7 +12,7 @@ use rm_core::runtime::{Domain, Role};
 use rm_protocol::session::Ticket;
 use rm_protocol::session::packet::{HelloOptions, Predecessor};
 
-use super::{ClientBuilder, ClientStartup};
+use super::{ClientBuilder, ClientBuilderExt as _, ClientStartup};
 use crate::client::exit::return_credit_at_exit;
 use crate::client::{Client, ClientBackend, ClientSessions, DEFAULT_ENDPOINT};
 use crate::context::borrower_name;

@@ -312,6 +312,7 @@ impl Log {
                 state,
             })
         })?;
+
         let sql = "SELECT run, number, stamp, client, version, owed FROM commits";
         let commits = self.all(sql, [], |row| {
             Ok(CommitRecord {
@@ -321,6 +322,7 @@ impl Log {
                 owed: row.get::<_, Vec<u8>>(5)?.chunks(16).map(server).collect(),
             })
         })?;
+
         let sql = "SELECT coordinator, run, number FROM over";
         let over = self.all(sql, [], |row| Ok((server_at(row, 0)?, attempt(row, 1)?)))?;
         Ok(Records {
