@@ -457,8 +457,8 @@ pub trait ClientBuilderExt {
     #[must_use]
     fn without_exit_handler(self) -> Self;
 
-    /// Declares that the client uses only the resources that it prefetches, so that it can defer its
-    /// sessions with the other members.
+    /// Declares that the client uses only the resources that it prefetches, so that it can defer
+    /// its sessions with the other members.
     #[must_use]
     fn only_prefetched(self) -> Self;
 }

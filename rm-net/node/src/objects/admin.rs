@@ -31,11 +31,12 @@ mod pending;
 
 pub use self::backup::{OpenBackup, SnapshotChunk, parse_database_id};
 pub use self::maintenance::{DatabaseStatus, MaintenanceError};
-pub use self::operations::{JournalItem, JournalListing, LockedOperation, OperationEntries};
+pub use self::operations::{JournalItem, JournalListing, OperationEntries};
 pub use self::outcome::TransactionOutcome;
 pub use self::pending::{
     PendingByServer, PendingState, PendingTransaction, PendingTransactions, SettleAction,
 };
+pub use super::operation::begin::LockedOperation;
 #[cfg(feature = "objects")]
 pub use super::server::check_database;
 #[cfg(feature = "objects")]

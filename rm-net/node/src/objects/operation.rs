@@ -6,7 +6,7 @@
 //! An optional *journal* at an object server records each operation's phase. If an operation does
 //! not finish, its journal entries block later operations on the same entities.
 
-mod begin;
+pub(super) mod begin;
 mod entry;
 mod error;
 pub(crate) mod journal;
@@ -26,7 +26,7 @@ use rm_txn::TransactionId;
 use tokio::sync::watch;
 
 pub use self::begin::OperationRequest;
-pub(crate) use self::begin::{PendingBegins, PreparedOperation};
+pub(crate) use self::begin::PendingBegins;
 pub use self::entry::JournalEntry;
 pub use self::error::{BeginError, OperationError};
 use self::journal::EntityTokens;

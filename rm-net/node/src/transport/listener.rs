@@ -262,11 +262,11 @@ impl Caller {
                 let identity = unix_socket::identity(&stream).map_err(failed)?;
                 Ok((Stream::unix(stream).map_err(failed)?, identity))
             }
-            #[cfg(feature = "rustls")]
-            AcceptedSocket::Tcp(stream) if self.transport.answers_by_tls() => {
-                open_tls(stream, &self.transport).await
-            }
             AcceptedSocket::Tcp(stream) => {
+                #[cfg(feature = "rustls")]
+                if let Some(tls) = self.transport.tls.filter(|tls| tls.server().is_some()) {
+                    return open_tls(stream, &tls).await;
+                }
                 Ok((Stream::tcp(stream).map_err(failed)?, Identity::anonymous()))
             }
         }
@@ -276,7 +276,7 @@ impl Caller {
 #[cfg(feature = "rustls")]
 async fn open_tls(
     stream: TcpStream,
-    transport: &Transport,
+    tls: &super::TlsConfig,
 ) -> Result<(Stream, Identity), Unopened> {
     let unopened = |why: String| Unopened::Failed { why, stream: None };
     let _ = stream.set_nodelay(true);
@@ -300,7 +300,7 @@ async fn open_tls(
     }
 
     let permit = HANDSHAKES.acquire().await;
-    let answered = tokio::time::timeout(HANDSHAKE_TIME, transport.answer(stream)).await;
+    let answered = tokio::time::timeout(HANDSHAKE_TIME, tls.answer(stream)).await;
     drop(permit);
 
     let late = |_| unopened("the handshake took too long".into());

@@ -30,8 +30,6 @@ use std::path::Path;
 
 use rm_process::{FixedPath, Process};
 use thiserror::Error;
-#[cfg(feature = "rustls")]
-use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{ConnectError, INHERITED};
@@ -246,24 +244,6 @@ impl Transport {
                 dial_unix(fixed.map_or(path.as_path(), FixedPath::resolved)).await
             }
             Address::Abstract(name) => dial_unix(unix_socket::abstract_path(&name)).await,
-        }
-    }
-
-    /// Returns `true` if incoming TCP connections use TLS.
-    #[cfg(feature = "rustls")]
-    fn answers_by_tls(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.server().is_some())
-    }
-
-    /// Performs the server side of the TLS handshake.
-    #[cfg(feature = "rustls")]
-    async fn answer(
-        &self,
-        stream: TcpStream,
-    ) -> Result<(tls::TlsStream, rm_core::access::Identity), String> {
-        match &self.tls {
-            Some(tls) => tls.answer(stream).await,
-            None => Err("no certificate is configured".into()),
         }
     }
 

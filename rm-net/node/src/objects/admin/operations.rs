@@ -9,9 +9,7 @@ use bytes::Bytes;
 use super::{ListingError, ObjectAdmin};
 use crate::objects::operation::journal::{EntityTokens, OperationJournal};
 use crate::objects::operation::slot::{JOURNAL_PREFIX, JournalSlot};
-use crate::objects::operation::{
-    BeginError, JournalEntry, Operation, OperationId, OperationRequest, PreparedOperation,
-};
+use crate::objects::operation::{JournalEntry, OperationId};
 use crate::objects::wire::pb;
 use crate::objects::wire::pb::request::Question;
 use crate::objects::wire::pb::response::Answer;
@@ -174,37 +172,5 @@ impl ObjectAdmin {
             removed += slots.len();
         }
         Ok(removed)
-    }
-}
-
-/// An operation that has locked its entities but has not yet written to the journal.
-///
-/// This splits [`OperationRequest::begin`] in two, so that a caller can cancel the wait for the
-/// locks and still await the outcome of the journal write.
-#[derive(Debug)]
-pub struct LockedOperation(PreparedOperation);
-
-impl LockedOperation {
-    /// Locks the entities and checks the journal, without writing anything. Cancel safe.
-    ///
-    /// # Errors
-    /// See [`BeginError`].
-    pub async fn acquire(request: OperationRequest) -> Result<Self, BeginError> {
-        request.prepare().await.map(Self)
-    }
-
-    /// Returns the ID of the operation.
-    #[must_use]
-    pub const fn id(&self) -> OperationId {
-        self.0.id()
-    }
-
-    /// Writes the operation's first journal entries. If the future is dropped, the operation is
-    /// rolled back as if it had never begun.
-    ///
-    /// # Errors
-    /// See [`BeginError`].
-    pub async fn record(self) -> Result<Operation, BeginError> {
-        self.0.record().await
     }
 }

@@ -149,7 +149,7 @@ impl OperationRequest {
     }
 
     /// Locks the entities and checks the journal, without writing anything. Cancel safe.
-    pub(crate) async fn prepare(mut self) -> Result<PreparedOperation, BeginError> {
+    async fn prepare(mut self) -> Result<LockedOperation, BeginError> {
         // If an entity is listed more than once, keep its strongest mode, which sorts first.
         self.entities.sort_unstable();
         self.entities
@@ -179,7 +179,7 @@ impl OperationRequest {
                 in_doubt: None,
             });
         }
-        Ok(PreparedOperation(operation))
+        Ok(LockedOperation(operation))
     }
 
     fn open_journal(&self) -> Option<OperationJournal> {
@@ -260,16 +260,33 @@ impl IntoFuture for OperationRequest {
 }
 
 /// An operation that has locked its entities but has not yet written to the journal.
+///
+/// This splits [`OperationRequest::begin`] in two, so that a caller can cancel the wait for the
+/// locks and still await the outcome of the journal write.
 #[derive(Debug)]
-pub(crate) struct PreparedOperation(Operation);
+pub struct LockedOperation(Operation);
 
-impl PreparedOperation {
-    pub(crate) const fn id(&self) -> OperationId {
+impl LockedOperation {
+    /// Locks the entities and checks the journal, without writing anything. Cancel safe.
+    ///
+    /// # Errors
+    /// See [`BeginError`].
+    pub async fn acquire(request: OperationRequest) -> Result<Self, BeginError> {
+        request.prepare().await
+    }
+
+    /// Returns the ID of the operation.
+    #[must_use]
+    pub const fn id(&self) -> OperationId {
         self.0.id
     }
 
-    /// Writes the first journal entries. If the future is dropped, the operation is rolled back.
-    pub(crate) async fn record(self) -> Result<Operation, BeginError> {
+    /// Writes the operation's first journal entries. If the future is dropped, the operation is
+    /// rolled back as if it had never begun.
+    ///
+    /// # Errors
+    /// See [`BeginError`].
+    pub async fn record(self) -> Result<Operation, BeginError> {
         let operation = self.0;
         if operation.record.is_none() {
             return Ok(operation);

@@ -13,7 +13,7 @@
 //! Never open these files with `std::fs` while SQLite has them open: closing any descriptor
 //! releases all of the process's `fcntl` locks on the file.
 
-use std::fs::{self};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};

@@ -7,9 +7,9 @@ use rm_txn::{Effect, Input, Known, Message, Outcome, Refusal, Say, ServerId, Tra
 
 use super::{Broken, ObjectDriver, ObjectEvent, ObjectQuery, RECOVERY_INTERVAL};
 use crate::objects::server::Responder;
+use crate::objects::wire;
 use crate::objects::wire::pb::failure::Code;
 use crate::objects::wire::pb::response::Answer;
-use crate::objects::wire::{self};
 
 const LOG_TARGET: &str = "rm_net::objects::home::driver::failure";
 
@@ -23,10 +23,8 @@ impl ObjectDriver {
             ObjectEvent::Asked(ObjectQuery::Outcome(id), reply)
                 if self.log.in_doubt().contains(id) =>
             {
-                reply.fail(
-                    Code::Unavailable,
-                    format!("its outcome is not known yet: {why}"),
-                );
+                let text = format!("its outcome is not known yet: {why}");
+                reply.fail(Code::Unavailable, text);
             }
             ObjectEvent::Asked(
                 query @ (ObjectQuery::Read(_) | ObjectQuery::Outcome(_) | ObjectQuery::Pending),
