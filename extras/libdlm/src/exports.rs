@@ -22,13 +22,12 @@ use crate::calls::{
     FORCEUNLOCK, IVVALBLK, VALBLK, WAIT, answer, call, default_handle, default_or_null, find,
     handle, lock, name_of, supervised, unlock,
 };
-use crate::handles;
 use crate::outstanding::CANCEL;
 use crate::packet::{Leave, Name, Purge, Request};
 #[cfg(not(feature = "lt"))]
 use crate::socket::EUNLOCK;
-use crate::space;
 use crate::threads::NoCancel;
+use crate::{handles, space};
 
 /// Makes creating a lockspace fail if it already exists. The other flags have no effect.
 const NEWEXCL: u32 = 0x8;

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
-use clap::builder::{OsStringValueParser, TypedValueParser};
 use rm_core::id::ResourceKey;
 use rm_dlm::counter::Width;
 
-use super::parse::{name_of, parse_duration};
+use super::parse::{name_parser, parse_duration};
 
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
@@ -35,7 +34,7 @@ pub(crate) struct CounterArgs {
     #[arg(short, long, alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
     /// Name of the counter
-    #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
+    #[arg(value_parser = name_parser())]
     pub(crate) name: ResourceKey,
 }
 

@@ -4,11 +4,10 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use rm_core::id::ResourceKey;
 
-use super::parse::{name_of, parse_duration, parse_interval, prefix_of};
+use super::parse::{name_parser, parse_duration, parse_interval, prefix_parser};
 
 #[derive(Args, Debug)]
 #[command(after_help = WHY_HELP)]
@@ -17,7 +16,7 @@ pub(crate) struct WhyArgs {
     #[arg(long, value_name = "TEXT")]
     pub(crate) r#for: Option<String>,
     /// Name of the lock or other resource
-    #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
+    #[arg(value_parser = name_parser())]
     pub(crate) name: ResourceKey,
 }
 
@@ -42,7 +41,7 @@ pub(crate) struct TreeArgs {
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub(crate) limit: u32,
     /// Include only names that start with this prefix
-    #[arg(value_parser = OsStringValueParser::new().try_map(prefix_of))]
+    #[arg(value_parser = prefix_parser())]
     pub(crate) prefix: Option<OsString>,
 }
 
@@ -70,7 +69,7 @@ pub(crate) struct WatchArgs {
     #[arg(long, value_enum)]
     pub(crate) until: Option<Until>,
     /// Name of the lock or other resource
-    #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
+    #[arg(value_parser = name_parser())]
     pub(crate) name: ResourceKey,
 }
 
@@ -112,7 +111,7 @@ pub(crate) struct WaitArgs {
     #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = parse_interval)]
     pub(crate) interval: Duration,
     /// Name of the lock or other resource
-    #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
+    #[arg(value_parser = name_parser())]
     pub(crate) name: ResourceKey,
 }
 
@@ -142,7 +141,7 @@ pub(crate) struct TopArgs {
     #[arg(long, value_enum, default_value_t = Sort::Moves)]
     pub(crate) sort: Sort,
     /// Include only names that start with this prefix
-    #[arg(value_parser = OsStringValueParser::new().try_map(prefix_of))]
+    #[arg(value_parser = prefix_parser())]
     pub(crate) prefix: Option<OsString>,
 }
 

@@ -64,12 +64,6 @@ Exit status:
   64  invalid arguments or backup file
   73  the data directory is in use or cannot be used";
 
-#[derive(Args, Debug)]
-pub(crate) struct ObjectsArgs {
-    #[command(subcommand)]
-    pub(crate) command: ObjectsCommand,
-}
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum ObjectsCommand {
     /// Show the object database of each server

@@ -3,20 +3,13 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType as _;
 use rm_rwlock::RwLockType;
 use rm_txn::TransactionId;
 
-use super::parse::{name_of, parse_duration, parse_reason, parse_type};
-
-#[derive(Args, Debug)]
-pub(crate) struct TxnArgs {
-    #[command(subcommand)]
-    pub(crate) command: TxnCommand,
-}
+use super::parse::{name_parser, parse_duration, parse_reason, parse_type};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TxnCommand {
@@ -148,7 +141,7 @@ pub(crate) enum MarkCommand {
         #[arg(long = "type", value_name = "TYPE", default_value = RwLockType::NAME, value_parser = parse_type)]
         type_id: TypeId,
         /// Name of the lock
-        #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
+        #[arg(value_parser = name_parser())]
         name: ResourceKey,
     },
     /// Raise the fencing marks to the tokens of every enclosing 'rmctl lock' and 'rmctl op run'

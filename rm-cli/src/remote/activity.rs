@@ -10,8 +10,7 @@ use rm_types::PathType;
 
 use super::contact::not_understood;
 use super::keys::is_wait_for;
-use super::pages::Inspector as _;
-use super::pages::Pages;
+use super::pages::{Inspector as _, Pages};
 use super::servers::{ServerConnection, Servers};
 use crate::io::exit::Failure;
 use crate::io::output::escape_text;

@@ -7,8 +7,9 @@ use std::time::Duration;
 use rm_core::command::{Action, Command, Outcome};
 use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
 use rm_core::view::View;
-use rm_node::internal::{OperatorExt as _, TransportExt as _};
-use rm_node::internal::{WarningKind, first_success, host_name};
+use rm_node::internal::{
+    OperatorExt as _, TransportExt as _, WarningKind, first_success, host_name,
+};
 use rm_node::{Operator, Transport};
 
 use super::endpoints::transport;

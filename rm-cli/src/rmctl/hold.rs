@@ -77,10 +77,9 @@ pub(crate) async fn run(
         declared: selection.declared(),
         prefetch: selection.prefetch(&names),
         lease: args.wanted.session.lease,
-        reclaim: if args.wanted.session.no_reclaim_on_exit {
-            Reclaim::AfterLease
-        } else {
-            Reclaim::OnExit
+        reclaim: match args.wanted.session.no_reclaim_on_exit {
+            true => Reclaim::AfterLease,
+            false => Reclaim::OnExit,
         },
         has_thread: true,
     };

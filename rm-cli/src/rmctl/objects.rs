@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::txn::object_admin;
-use crate::args::{ObjectsArgs, ObjectsCommand, ServerCommandArgs};
+use crate::args::{ObjectsCommand, ServerCommandArgs};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Listing, Output, escape_text, hex};
 use crate::remote::contact::not_understood;
@@ -30,10 +30,10 @@ pub(crate) struct DatabaseLine {
 
 pub(crate) async fn run(
     endpoints: &[String],
-    args: ObjectsArgs,
+    command: ObjectsCommand,
     output: Output,
 ) -> Result<Exit, Failure> {
-    match args.command {
+    match command {
         ObjectsCommand::Status => status(&object_admin(endpoints).await?, output).await,
         ObjectsCommand::Accept(args) => accept(&object_admin(endpoints).await?, args, output).await,
         ObjectsCommand::Forget(args) => forget(&object_admin(endpoints).await?, args, output).await,

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::lock::supervision;
 use super::txn::{InheritedFences, locks_of_environment, object_admin};
-use crate::args::{OpArgs, OpCommand};
+use crate::args::OpCommand;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Listing, Output, duration, escape_text, plural};
 use crate::io::runtime::block_on;
@@ -37,8 +37,12 @@ pub(crate) struct OperationLine {
     age_ms: u64,
 }
 
-pub(crate) fn run(endpoints: &[String], args: OpArgs, output: Output) -> Result<Exit, Failure> {
-    match args.command {
+pub(crate) fn run(
+    endpoints: &[String],
+    command: OpCommand,
+    output: Output,
+) -> Result<Exit, Failure> {
+    match command {
         OpCommand::Run(args) => supervision::run(output, async |keeper| {
             run::run(endpoints, &args, keeper, output).await
         }),

@@ -88,7 +88,11 @@ impl ResourceTypes {
     /// Adds the types from the file that the settings name, if any, to `built_in`.
     pub(super) fn load(settings: &DaemonSettings, built_in: TypeList) -> Result<Self, Failure> {
         let declared = load(settings, &built_in)?;
-        let all = register(&declared, built_in.clone());
+        let mut all = built_in.clone();
+        for kind in &declared {
+            let valid = DeclaredType::new(kind.id, &kind.name, &kind.table);
+            all.register(valid.expect("the table was checked"));
+        }
         Ok(Self {
             built_in,
             declared,
@@ -117,15 +121,6 @@ pub(super) fn load(
     let hint = "specify another file with --lock-types or RM_LOCK_TYPES";
     let text = settings.locate("lock-types", text_file::read(path, "lock types", hint))?;
     parse(path, &text, built_in)
-}
-
-/// Returns `built_in` together with the declared types.
-fn register(declared: &[FileType], mut built_in: TypeList) -> TypeList {
-    for it in declared {
-        let valid = DeclaredType::new(it.id, &it.name, &it.table);
-        built_in.register(valid.expect("the table was checked"));
-    }
-    built_in
 }
 
 fn parse(path: &Path, text: &str, built_in: &TypeList) -> Result<Vec<FileType>, Failure> {

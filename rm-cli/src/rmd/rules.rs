@@ -27,8 +27,7 @@ use self::lint::{Extent, Problem};
 use crate::io::exit::Failure;
 use crate::io::output::join;
 use crate::io::text_file::{self, line_of};
-use rm_node::internal::OBJECT_TYPE_NAME;
-use rm_node::internal::TypeList;
+use rm_node::internal::{OBJECT_TYPE_NAME, TypeList};
 
 mod lint;
 

@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use rm_core::driver::Driver;
-use rm_node::internal::NodeExt as _;
+use rm_node::internal::{HandoverExt as _, NodeExt as _};
 use rm_node::{Client, Node};
 
 use super::event::ServeEvent;

@@ -5,13 +5,20 @@
 //! holders).
 
 use std::path::Path;
+use std::process::Command;
+use std::sync::LazyLock;
 use std::thread;
 
-use rm_test_support::cli::{Daemon, RMCTL};
+use rm_test_support::built;
+use rm_test_support::cli::Daemon;
 use rm_test_support::process::{Running, code, finish, stderr};
 use rustix::process::Signal;
 
 const PROCESSES: u64 = 8;
+
+/// The path of the program that increments the number.
+static INCREMENT: LazyLock<String> =
+    LazyLock::new(|| built::example("rm-cli", "increment").display().to_string());
 
 /// Returns the number of increments per process: `usual`, or 1,000 if `RM_LONG` is set.
 fn increments(usual: u64) -> u64 {
@@ -38,8 +45,7 @@ fn eight_processes_lose_no_increment() {
         for _ in 0..PROCESSES {
             scope.spawn(|| {
                 for _ in 0..each {
-                    let output =
-                        daemon.run(&["lock", "-x", "number", "--", &RMCTL, "__increment", path]);
+                    let output = daemon.run(&["lock", "-x", "number", "--", &INCREMENT, path]);
                     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
                 }
             });
@@ -63,13 +69,13 @@ fn eight_processes_lose_no_increment_while_holders_are_killed() {
             scope.spawn(move || {
                 for round in 0..each {
                     if round == each / 2 + process {
-                        let mut holder = daemon
-                            .hold(&["number"], &format!("exec {} __increment {path}", *RMCTL));
+                        let mut holder =
+                            daemon.hold(&["number"], &format!("exec {} {path}", *INCREMENT));
                         holder.signal(Signal::KILL);
                         holder.end();
                     }
                     let mut command = daemon.rmctl(&["lock", "number", "--"]);
-                    command.args([&RMCTL, "__increment", path]);
+                    command.args([&INCREMENT, path]);
                     let output = finish(command);
                     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
                 }
@@ -92,9 +98,27 @@ fn collision_is_detected_without_the_lock() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("number");
     std::fs::write(&file, "5 100\n").expect("written");
-    let mut command =
-        rm_test_support::cli::rmctl(&["__increment", file.to_str().expect("a plain path")]);
-    command.env("RM_FENCE", "100");
+    let mut command = Command::new(&*INCREMENT);
+    command.arg(&file).env("RM_FENCE", "100");
     let increment = Running::start(command);
     assert!(increment.errors.find("came after token 100").is_some());
+}
+
+#[test]
+fn torn_file_is_detected() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("number");
+    let increment = |text: &str| {
+        std::fs::write(&file, text).expect("written");
+        let mut command = Command::new(&*INCREMENT);
+        command.arg(&file).env("RM_FENCE", "4");
+        finish(command)
+    };
+
+    assert_eq!(code(&increment("7 3\n")), Some(0));
+    assert_eq!(number(&file), 8);
+    for torn in ["", "7", "7 3", "7 \n", "x 3\n"] {
+        let output = increment(torn);
+        assert!(stderr(&output).contains("the file is torn"), "{torn:?}");
+    }
 }

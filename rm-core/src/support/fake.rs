@@ -71,11 +71,6 @@ impl FakeHost {
         core::mem::take(&mut *self.said.lock()).into()
     }
 
-    /// Takes the oldest message.
-    pub fn next_said(&self) -> Option<(PeerId, Item)> {
-        self.said.lock().pop_front()
-    }
-
     /// Takes the oldest message addressed to `to`. Discards older messages to other peers, as if
     /// those peers were gone.
     pub fn next_said_to(&self, to: PeerId) -> Option<Item> {

@@ -48,7 +48,7 @@ impl Side {
     }
 
     fn has_granted(&self) -> bool {
-        self.fake_host.next_said().is_some()
+        self.fake_host.next_said_to(single_node::DEBTOR).is_some()
     }
 
     /// Queues the messages that are due for the other member.

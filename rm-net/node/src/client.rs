@@ -24,7 +24,7 @@ use crate::upstream::supervisor::ClientPhase;
 
 pub(crate) mod builder;
 mod exit;
-mod model;
+pub(crate) mod model;
 mod readiness;
 mod shutdown;
 #[cfg(feature = "txn")]

@@ -10,14 +10,12 @@ use rm_core::driver::Driver;
 use rm_core::runtime::{Domain, Scope, ShutdownReport, Totals};
 use tokio::sync::watch;
 
+use crate::context::NodeContext;
 use crate::context::domain::TRY_LIMIT;
 use crate::context::locks::lock_constructors;
-use crate::context::types::TypeList;
-use crate::context::{NodeContext, in_process};
 #[cfg(feature = "etcd")]
 use crate::node::member::ClusterMember;
 use crate::server::Server;
-use crate::sys::executor::Threads;
 use crate::transport::{Address, Listeners};
 use crate::upstream::cluster_sessions::ClusterSessions;
 use crate::upstream::supervisor::ClientPhase;
@@ -28,8 +26,8 @@ mod idle_loans;
 mod management;
 #[cfg(feature = "etcd")]
 pub(crate) mod member;
-mod proxy;
-mod relay_restart;
+pub(crate) mod proxy;
+pub(crate) mod relay_restart;
 
 pub use self::builder::NodeBuilder;
 
@@ -128,11 +126,6 @@ impl Node {
     #[must_use]
     pub fn in_process() -> Self {
         Self::builder().in_process()
-    }
-
-    fn alone(types: &TypeList, name: &str, threads: Threads) -> Self {
-        let (context, domain) = in_process::start(types, name, threads);
-        Self::new(domain, context, None)
     }
 
     /// Returns a node that neither lends nor borrows yet.

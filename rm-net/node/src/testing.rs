@@ -83,10 +83,8 @@ impl Etcd {
                 return Some(etcd);
             }
         }
-        panic!(
-            "etcd does not start: run `{} --version`",
-            program().display()
-        );
+        let program = program();
+        panic!("etcd does not start: run `{} --version`", program.display());
     }
 
     /// Returns the client address as host and port.
@@ -118,13 +116,8 @@ impl Etcd {
 
     /// Restarts the server with the same directory and ports.
     pub fn start_again(&mut self) {
-        self.child = spawn(
-            self.dir.path(),
-            self.scheme,
-            &self.flags,
-            self.client,
-            self.peer,
-        );
+        let dir = self.dir.path();
+        self.child = spawn(dir, self.scheme, &self.flags, self.client, self.peer);
         assert!(self.wait(), "etcd does not start again");
     }
 

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use rm_net::Node;
-use rm_node::internal::NodeExt as _;
+use rm_node::internal::HandoverExt as _;
 use rm_test_support::net::{Cluster, connect, text, until_async, within};
 
 #[tokio::test]

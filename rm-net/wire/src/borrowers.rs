@@ -9,8 +9,7 @@ use rm_core::id::{Incarnation, NodeId};
 use rm_core::view::RootId;
 
 use super::limits::{self, NAME_BYTES_MAX};
-use super::{WireError, generated as pb, message_in};
-use crate::try_map;
+use super::{WireError, generated as pb, message_in, try_map};
 
 pub(super) const fn run_out(incarnation: Incarnation) -> pb::Run {
     pb::Run {

@@ -10,8 +10,7 @@ use rm_core::command::{
 };
 use rm_core::id::TypeId;
 
-use super::{WireError, generated as pb, limits, members, message_in, message_out};
-use crate::try_map;
+use super::{WireError, generated as pb, limits, members, message_in, message_out, try_map};
 
 pub(super) fn command_out(id: u64, command: &Command) -> pb::Command {
     use pb::command::Action as Out;

@@ -5,15 +5,15 @@
 
 use rm_core::id::{NodeId, Order, ResourceKey, TypeId};
 use rm_core::inspect::{
-    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, HoldQuery, LIST_MAX, Query, ResourceView,
-    StatusView, Summary,
+    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, HoldQuery, LIST_MAX, NodeRole, NodeState,
+    Query, ResourceView, StatusView, Summary,
 };
 use rm_core::modes::{ModeTable, TYPES_MAX, TypeDescription};
 use rm_protocol::session::packet::Body;
 
+use super::enums::WireEnum as _;
 use super::limits::{self, COUNTERS_MAX, NAME_BYTES_MAX};
-use super::{WireError, generated as pb, members, message_in, message_out, top};
-use crate::try_map;
+use super::{WireError, generated as pb, members, message_in, message_out, top, try_map};
 
 const ROOTS_QUERY: pb::inspect::Query = pb::inspect::Query::Members(pb::MembersQuery {
     accepts_partial: true,
@@ -270,14 +270,8 @@ fn view_in(view: pb::ResourceView) -> Result<ResourceView, WireError> {
 }
 
 fn entry_out(entry: &Entry) -> Result<pb::Entry, WireError> {
-    let kind = match entry.kind {
-        EntryKind::Caches => pb::EntryKind::Caches,
-        EntryKind::Holds => pb::EntryKind::Holds,
-        EntryKind::Silent => pb::EntryKind::Silent,
-        EntryKind::Waits => pb::EntryKind::Waits,
-    };
     Ok(pb::Entry {
-        kind: kind.into(),
+        kind: entry.kind.to_wire(),
         node: message_out::text(&entry.node),
         node_id: entry.node_id.0,
         mode: message_out::text(&entry.mode),
@@ -303,15 +297,7 @@ fn orders_out(field: &'static str, orders: &[Order]) -> Result<Vec<pb::Order>, W
 }
 
 fn entry_in(entry: pb::Entry) -> Result<Entry, WireError> {
-    let kind = match pb::EntryKind::try_from(entry.kind) {
-        Ok(pb::EntryKind::Caches) => EntryKind::Caches,
-        Ok(pb::EntryKind::Holds) => EntryKind::Holds,
-        Ok(pb::EntryKind::Silent) => EntryKind::Silent,
-        Ok(pb::EntryKind::Waits) => EntryKind::Waits,
-        Ok(pb::EntryKind::Unspecified) | Err(_) => {
-            return Err(message_in::unknown("Entry.kind", entry.kind));
-        }
-    };
+    let kind = EntryKind::from_wire("Entry.kind", entry.kind)?;
     let order = message_in::optional_order("Entry.order", entry.order)?;
     let transaction = message_in::optional_order("Entry.transaction", entry.transaction)?;
     let loan = match entry.loan {
@@ -356,8 +342,8 @@ fn status_out(status: &StatusView) -> Result<pb::StatusAnswer, WireError> {
         sessions: status.sessions,
         resources: status.resources,
         counters: status.counters.iter().map(counter).collect(),
-        role: members::role_out(status.role),
-        standing: members::node_state_out(status.standing),
+        role: status.role.to_wire(),
+        standing: status.standing.to_wire(),
         view_epoch: status.view_epoch,
         members: status.members,
         coordinator_connected: status.is_coordinator_connected,
@@ -380,8 +366,8 @@ fn status_in(status: pb::StatusAnswer) -> Result<StatusView, WireError> {
         sessions: status.sessions,
         resources: status.resources,
         counters: try_map(status.counters, counter)?,
-        role: members::role_in("StatusAnswer.role", status.role)?,
-        standing: members::node_state_in("StatusAnswer.standing", status.standing)?,
+        role: NodeRole::from_wire("StatusAnswer.role", status.role)?,
+        standing: NodeState::from_wire("StatusAnswer.standing", status.standing)?,
         view_epoch: status.view_epoch,
         members: status.members,
         is_coordinator_connected: status.coordinator_connected,

@@ -67,6 +67,7 @@ pub(crate) mod arbitrary;
 mod borrowers;
 mod cluster;
 mod command;
+mod enums;
 mod error;
 mod inspect;
 pub mod limits;

@@ -5,6 +5,8 @@
 //! listed in a static table, so its depth does not depend on the input. A message field that
 //! contains a list may occur only once, because the decoder would merge repeated occurrences.
 
+use std::collections::BTreeSet;
+
 use crate::WireError;
 
 /// A repeated field, or a message field that contains one.
@@ -126,45 +128,18 @@ fn long_varint(rest: &mut &[u8]) -> Result<u64, WireError> {
     Err(WireError::malformed("a varint has too many bytes"))
 }
 
-/// Helpers that compare a table of limits with its protobuf schema. Tests use them to find lists
-/// that have no limit.
-pub mod schema {
-    use std::collections::BTreeSet;
-
-    use super::Field;
-
-    /// Returns the name and field number of each repeated field in a table of limits.
-    pub fn counted_lists(table: &[Field]) -> BTreeSet<(String, u32)> {
-        let mut counted = BTreeSet::new();
-        let mut left = vec![table];
-        while let Some(fields) = left.pop() {
-            for field in fields {
-                left.push(field.inside);
-                if field.max > 1 {
-                    counted.insert((field.name.to_owned(), field.number));
-                }
+/// Returns the name and field number of each repeated field in a table of limits.
+/// Tests compare them with the schema, to find lists that have no limit.
+pub fn counted_lists(table: &[Field]) -> BTreeSet<(String, u32)> {
+    let mut counted = BTreeSet::new();
+    let mut left = vec![table];
+    while let Some(fields) = left.pop() {
+        for field in fields {
+            left.push(field.inside);
+            if field.max > 1 {
+                counted.insert((field.name.to_owned(), field.number));
             }
         }
-        counted
     }
-
-    /// Returns the name and number of each repeated field in a schema.
-    pub fn declared_lists(schema: &str) -> BTreeSet<(String, u32)> {
-        let mut lists = BTreeSet::new();
-        let mut message = "";
-        for line in schema.lines() {
-            match *line.split_whitespace().collect::<Vec<_>>() {
-                ["message", name, ..] => message = name,
-                ["repeated", _, name, "=", number] => {
-                    let number = number
-                        .trim_end_matches(';')
-                        .parse()
-                        .expect("a field number");
-                    lists.insert((format!("{message}.{name}"), number));
-                }
-                _ => {}
-            }
-        }
-        lists
-    }
+    counted
 }

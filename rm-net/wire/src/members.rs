@@ -5,16 +5,16 @@ use rm_core::inspect::{
 };
 use rm_core::view::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
 
-use super::{WireError, cluster, generated as pb, limits, message_in, message_out};
-use crate::try_map;
+use super::enums::WireEnum as _;
+use super::{WireError, cluster, generated as pb, limits, message_in, message_out, try_map};
 
 pub(super) fn members_out(view: &MembersView) -> Result<pb::MembersAnswer, WireError> {
     limits::count("MembersAnswer.missing", view.missing.len(), MEMBERS_MAX)?;
     Ok(pb::MembersAnswer {
         node: message_out::text(&view.node),
         reg: view.reg,
-        role: role_out(view.role),
-        standing: node_state_out(view.standing),
+        role: view.role.to_wire(),
+        standing: view.standing.to_wire(),
         view: view.view.as_deref().map(cluster::view_out),
         missing: texts_out(&view.missing),
         good_for_nanos: view.good_for.map(message_out::duration),
@@ -30,8 +30,8 @@ pub(super) fn members_in(view: pb::MembersAnswer) -> Result<MembersView, WireErr
     Ok(MembersView {
         node: message_in::text("MembersAnswer.node", view.node)?,
         reg: view.reg,
-        role: role_in("MembersAnswer.role", view.role)?,
-        standing: node_state_in("MembersAnswer.standing", view.standing)?,
+        role: NodeRole::from_wire("MembersAnswer.role", view.role)?,
+        standing: NodeState::from_wire("MembersAnswer.standing", view.standing)?,
         view: view.view.map(cluster::view_in).transpose()?,
         missing: try_map(view.missing, missing)?,
         good_for: message_in::optional_duration("MembersAnswer.good_for", view.good_for_nanos)?,
@@ -123,44 +123,4 @@ pub(super) fn health_in(answer: pb::HealthAnswer) -> Result<HealthView, WireErro
         sessions_max: answer.sessions_max,
         data_dir: answer.data_dir.map(data_dir).transpose()?,
     })
-}
-
-pub(super) fn role_out(role: NodeRole) -> i32 {
-    let role = match role {
-        NodeRole::Standalone => pb::NodeRole::Standalone,
-        NodeRole::Member => pb::NodeRole::Member,
-        NodeRole::Relay => pb::NodeRole::Relay,
-    };
-    role.into()
-}
-
-pub(super) fn role_in(field: &'static str, value: i32) -> Result<NodeRole, WireError> {
-    match pb::NodeRole::try_from(value) {
-        Ok(pb::NodeRole::Standalone) => Ok(NodeRole::Standalone),
-        Ok(pb::NodeRole::Member) => Ok(NodeRole::Member),
-        Ok(pb::NodeRole::Relay) => Ok(NodeRole::Relay),
-        Ok(pb::NodeRole::Unspecified) | Err(_) => Err(message_in::unknown(field, value)),
-    }
-}
-
-pub(super) fn node_state_out(node_state: NodeState) -> i32 {
-    let node_state = match node_state {
-        NodeState::Active => pb::Standing::Active,
-        NodeState::Gathering => pb::Standing::Gathering,
-        NodeState::Suspended => pb::Standing::Suspended,
-        NodeState::Leaving => pb::Standing::Leaving,
-        NodeState::Outside => pb::Standing::Outside,
-    };
-    node_state.into()
-}
-
-pub(super) fn node_state_in(field: &'static str, value: i32) -> Result<NodeState, WireError> {
-    match pb::Standing::try_from(value) {
-        Ok(pb::Standing::Active) => Ok(NodeState::Active),
-        Ok(pb::Standing::Gathering) => Ok(NodeState::Gathering),
-        Ok(pb::Standing::Suspended) => Ok(NodeState::Suspended),
-        Ok(pb::Standing::Leaving) => Ok(NodeState::Leaving),
-        Ok(pb::Standing::Outside) => Ok(NodeState::Outside),
-        Ok(pb::Standing::Unspecified) | Err(_) => Err(message_in::unknown(field, value)),
-    }
 }

@@ -3,8 +3,7 @@
 use rm_core::deadlock::{Link, PATH_MAX, Probe};
 use rm_core::id::TypeId;
 
-use super::{WireError, generated as pb, limits, message_in, message_out};
-use crate::try_map;
+use super::{WireError, generated as pb, limits, message_in, message_out, try_map};
 
 pub(super) fn probe_out(probe: &Probe) -> Result<pb::Look, WireError> {
     limits::length("Look.path", probe.path.len(), 1, PATH_MAX)?;

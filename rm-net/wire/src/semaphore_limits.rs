@@ -9,8 +9,7 @@ use rm_core::semaphore_limits::{
     Verdict,
 };
 
-use super::{WireError, generated as pb, limits, message_in, message_out};
-use crate::try_map;
+use super::{WireError, generated as pb, limits, message_in, message_out, try_map};
 
 pub(super) fn announcement_out(it: &Announcement) -> Result<pb::Limits, WireError> {
     limits::count("Limits.requests", it.requests.len(), REQUESTS_MAX)?;

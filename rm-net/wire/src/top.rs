@@ -4,8 +4,7 @@ use rm_core::id::TypeId;
 use rm_core::inspect::{HotResource, LongWait, Query, TopView};
 
 use super::limits::{self, NAME_BYTES_MAX, TOP_MAX};
-use super::{WireError, generated as pb, message_in, message_out};
-use crate::try_map;
+use super::{WireError, generated as pb, message_in, message_out, try_map};
 
 pub(super) fn query_out(prefix: &[u8], limit: u32) -> Result<pb::TopQuery, WireError> {
     limits::length("TopQuery.prefix", prefix.len(), 0, NAME_BYTES_MAX)?;

@@ -51,8 +51,9 @@ pub enum JoinError {
 /// This node's membership in a lockspace. Dropping it leaves the lockspace.
 #[derive(Debug)]
 pub(super) struct Presence {
-    guard: Arc<OwnedGuard>,
-    census: CensusHold,
+    /// The lock that this node holds while it is a member of the lockspace.
+    pub(super) guard: Arc<OwnedGuard>,
+    pub(super) census: CensusHold,
     /// Counts announcements that another node is joining or has left. A node announces either event
     /// by requesting the membership lock in EX mode.
     changes: Arc<EventCount>,
@@ -99,16 +100,6 @@ impl Presence {
     /// Checks whether other nodes are in the lockspace.
     pub(super) async fn census(&self) -> Census<'_> {
         self.census.take(&self.changes).await
-    }
-
-    /// See [`CensusHold::all_follow_linux_rules`].
-    pub(super) async fn all_follow_linux_rules(&self) -> bool {
-        self.census.all_follow_linux_rules().await
-    }
-
-    /// Returns the guard of the lock that this node holds while it is a member of the lockspace.
-    pub(super) fn guard(&self) -> &OwnedGuard {
-        &self.guard
     }
 }
 

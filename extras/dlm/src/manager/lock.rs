@@ -144,22 +144,15 @@ impl ManagedLock {
         self.state.lock().unpoisoned()
     }
 
-    /// Applies `change` to the lock's state machine, then wakes the lock's background task.
-    fn update<T>(&self, change: impl FnOnce(&mut LockMachine) -> T) -> T {
+    /// Applies `change` to the lock's state, then wakes the lock's background task.
+    fn update<T>(&self, change: impl FnOnce(&mut LockState) -> T) -> T {
         let mut state = self.state();
-        let result = change(&mut state.machine);
+        let result = change(&mut state);
         let driver = state.driver.take();
         drop(state);
         if let Some(driver) = driver {
             driver.wake();
         }
-        result
-    }
-
-    /// Applies a call to the lock's state, then wakes the lock's background task.
-    fn call<T>(&self, change: impl FnOnce(&mut LockState) -> T) -> T {
-        let result = change(&mut self.state());
-        self.update(|_| ());
         result
     }
 
@@ -169,7 +162,7 @@ impl ManagedLock {
         request: ValidCall,
         callback: Callback,
     ) -> Result<(), CallError> {
-        self.call(|state| {
+        self.update(|state| {
             state.machine.convert(request, callback)?;
             state.member = member;
             Ok(())
@@ -177,7 +170,7 @@ impl ManagedLock {
     }
 
     pub(super) fn unlock(&self, member: MemberId, unlock: Unlock) -> Result<Follows, CallError> {
-        self.call(|state| {
+        self.update(|state| {
             if state.member != member {
                 state.machine.held().ok_or(CallError::Busy)?;
                 if unlock.flags.contains(Flags::CANCEL) {
@@ -193,13 +186,13 @@ impl ManagedLock {
     /// Handles the exit of the lock's owner.
     pub(super) fn leave(&self) -> Left {
         self.state().owner = Weak::new();
-        self.update(LockMachine::leave)
+        self.update(|state| state.machine.leave())
     }
 
     /// Releases the lock regardless of its state, without notifying the owner.
     pub(super) fn abandon(&self) {
         self.state().owner = Weak::new();
-        self.update(LockMachine::abandon);
+        self.update(|state| state.machine.abandon());
     }
 
     /// Returns the held mode, or `None` if the lock is not held or is converting.
@@ -214,7 +207,7 @@ impl ManagedLock {
 
     /// Assigns the lock to a new owner.
     pub(super) fn adopt(&self, session: &Session, callback: Callback, flags: Flags) {
-        self.call(|state| {
+        self.update(|state| {
             state.owner = Arc::downgrade(session.owner());
             state.member = session.member();
             state.new_label = Some(session.label().into());

@@ -92,6 +92,6 @@ impl Lockspace {
     /// Waits until this node's membership in the lockspace expires or is revoked, and returns the
     /// reason. All of the node's locks in the lockspace are then lost, including orphans.
     pub async fn lost(&self) -> LostReason {
-        self.space.presence.guard().lost().await
+        self.space.presence.guard.lost().await
     }
 }

@@ -11,13 +11,12 @@ use rm_process::Unpoisoned as _;
 
 use super::call::{Call, CallError, CallTarget, Callback, Flags, LockId, Unlock, ValidCall};
 use super::events::EventCount;
-use super::linux;
 use super::lock::ManagedLock;
 use super::machine::{Follows, Left};
-use super::native;
 use super::notice::{Completion, Notice, NoticeQueue};
 use super::rules::ManagerRules;
 use super::space::Space;
+use super::{linux, native};
 
 /// The maximum combined number of locks and unread notices per owner.
 pub const LOCKS_MAX: usize = 1 << 20;

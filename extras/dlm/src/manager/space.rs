@@ -197,8 +197,18 @@ impl Manager {
         let lock = |end: &[u8]| DlmLock::new(&self.node.domain, [name, end].concat());
         let (presence, incarnation, task) =
             Presence::enter(lock(b"/"), lock(b"/hosts"), self.node.rules).await?;
-        let node = Arc::clone(&self.node);
-        let space = Arc::new(Space::new(node, name, incarnation, presence));
+        let space = Arc::new(Space {
+            node: Arc::clone(&self.node),
+            name: name.into(),
+            incarnation,
+            presence,
+            names: NameTable::default(),
+            unanswered: UnansweredNames::default(),
+            ids: Mutex::default(),
+            count: Arc::default(),
+            orphans: Mutex::default(),
+            groups: Mutex::default(),
+        });
         self.node.add_space(&space);
         let watched = Arc::downgrade(&space);
         space.spawn(async move {
@@ -395,26 +405,6 @@ struct LockIds {
 }
 
 impl Space {
-    fn new(
-        node: Arc<ManagerHost>,
-        name: &[u8],
-        incarnation: IncarnationId,
-        presence: Presence,
-    ) -> Self {
-        Self {
-            node,
-            name: name.into(),
-            incarnation,
-            presence,
-            names: NameTable::default(),
-            unanswered: UnansweredNames::default(),
-            ids: Mutex::default(),
-            count: Arc::default(),
-            orphans: Mutex::default(),
-            groups: Mutex::default(),
-        }
-    }
-
     fn ids(&self) -> MutexGuard<'_, LockIds> {
         self.ids.lock().unpoisoned()
     }
@@ -439,12 +429,12 @@ impl Space {
     /// Returns `true` if this node is still a member of the lockspace. If not, other nodes may have
     /// recreated the lockspace, and this node's locks no longer exclude them.
     pub(super) fn is_valid(&self) -> bool {
-        self.presence.guard().is_valid()
+        self.presence.guard.is_valid()
     }
 
     /// Returns how long this node stays in the lockspace if no lease is renewed.
     pub(super) fn valid_for(&self) -> Option<Duration> {
-        self.presence.guard().valid_for()
+        self.presence.guard.valid_for()
     }
 
     /// Returns how long the lockspace and `locks` stay valid. See [`Manager::valid_for`].

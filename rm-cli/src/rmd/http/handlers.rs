@@ -12,8 +12,7 @@ use hyper::StatusCode;
 use rm_core::access::{Forbidden, Target};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, HealthView, MembersView, Query, StatusView};
-use rm_node::internal::NodeExt as _;
-use rm_node::internal::task;
+use rm_node::internal::{NodeExt as _, task};
 use serde::Serialize;
 use tokio::sync::Semaphore;
 

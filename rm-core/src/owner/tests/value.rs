@@ -178,10 +178,10 @@ fn every_grant_carries_the_value() {
 fn a_debtor_without_credit_knows_no_value() {
     let (mut top, mut leaf) = written();
     leaf.release(NOW, token(1), &mut Fx::new());
-    assert!(leaf.unreturned_value().is_some());
+    assert!(leaf.unreturned_bytes().is_some());
     return_unused(&mut top, DEBTOR, &mut leaf);
     assert_eq!((known(&top), known(&leaf)), (CURRENT_A, None));
-    assert!(leaf.is_idle() && leaf.unreturned_value().is_none());
+    assert!(leaf.is_idle() && leaf.unreturned_bytes().is_none());
 }
 
 #[test]

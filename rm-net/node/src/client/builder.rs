@@ -1,6 +1,6 @@
 //! The builder that configures and connects a client.
 
-mod environment;
+pub(crate) mod environment;
 mod startup;
 
 use std::fmt;

@@ -41,14 +41,13 @@ impl ModelClient {
     }
 }
 
-impl Client {
-    /// Creates the client of the simulated node `name`.
-    pub(crate) fn in_model(domain: Domain, name: &str, lease: Duration) -> Self {
-        let backend = ClientBackend::Model(Arc::new(ModelClient {
-            name: name.into(),
-            lease,
-            is_closed: AtomicBool::new(false),
-        }));
-        Self { domain, backend }
-    }
+/// Creates a client for the domain of a model's node, whose lease is `lease`.
+#[must_use]
+pub fn client_in_model(domain: Domain, name: &str, lease: Duration) -> Client {
+    let backend = ClientBackend::Model(Arc::new(ModelClient {
+        name: name.into(),
+        lease,
+        is_closed: AtomicBool::new(false),
+    }));
+    Client { domain, backend }
 }

@@ -161,14 +161,8 @@ impl OperatorState {
     /// safe.
     pub(crate) async fn drain_ordered(&self) -> Duration {
         let mut drain = self.drain.subscribe();
-        loop {
-            if let Some(within) = *drain.borrow_and_update() {
-                return within;
-            }
-            if drain.changed().await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        }
+        let ordered = drain.wait_for(Option::is_some).await;
+        ordered.expect("`self` owns the sender").unwrap_or_default()
     }
 }
 

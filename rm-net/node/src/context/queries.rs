@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rm_core::id::PeerId;
-use rm_core::inspect::{Answer, Query};
+use rm_core::inspect::Answer;
 use rm_process::Unpoisoned as _;
 use rm_protocol::session::packet::Body;
 use tokio::sync::oneshot;
@@ -28,18 +28,6 @@ pub(crate) struct PendingQueries {
 type Open = HashMap<(PeerId, u64), oneshot::Sender<Answer>>;
 
 impl PendingQueries {
-    /// Sends a query to a peer and waits for the response.
-    pub(crate) async fn ask(
-        &self,
-        executor: &Executor,
-        peer: &Peer,
-        query: Query,
-        timeout: Duration,
-    ) -> Result<Answer, InspectError> {
-        let question = |id| Body::Inspect { id, query };
-        self.send(executor, peer, question, timeout).await
-    }
-
     /// Calls `query` with a new query ID, sends the resulting packet, and waits for the answer.
     pub(crate) async fn send(
         &self,

@@ -84,32 +84,25 @@ impl TypeList {
 impl Default for TypeList {
     /// Returns the list of built-in types.
     fn default() -> Self {
-        let own: &[(TypeId, &str, RegisterType)] = &[
-            (RwLockType::ID, RwLockType::NAME, RwLockType::register),
-            (
-                SemaphoreType::ID,
-                SemaphoreType::NAME,
-                SemaphoreType::register,
-            ),
-            (
-                ByteRangeType::ID,
-                ByteRangeType::NAME,
-                ByteRangeType::register,
-            ),
-            (IdRangeType::ID, IdRangeType::NAME, IdRangeType::register),
-            (SequenceType::ID, SequenceType::NAME, SequenceType::register),
-            (PathType::ID, PathType::NAME, PathType::register),
+        let by_id = BTreeMap::from([
+            built_in::<RwLockType>(RwLockType::register),
+            built_in::<SemaphoreType>(SemaphoreType::register),
+            built_in::<ByteRangeType>(ByteRangeType::register),
+            built_in::<IdRangeType>(IdRangeType::register),
+            built_in::<SequenceType>(SequenceType::register),
+            built_in::<PathType>(PathType::register),
             #[cfg(feature = "dlm")]
-            (DlmType::ID, DlmType::NAME, DlmType::register),
+            built_in::<DlmType>(DlmType::register),
             #[cfg(feature = "dlm")]
-            (CounterType::ID, CounterType::NAME, CounterType::register),
-        ];
-        let own = own.iter().copied();
-        let own = own.map(|(id, name, register)| (id, (name, Arc::new(register) as Register)));
-        Self {
-            by_id: own.collect(),
-        }
+            built_in::<CounterType>(CounterType::register),
+        ]);
+        Self { by_id }
     }
+}
+
+/// Returns the entry of a built-in type.
+fn built_in<T: ResourceType>(register: RegisterType) -> (TypeId, (&'static str, Register)) {
+    (T::ID, (T::NAME, Arc::new(register)))
 }
 
 impl fmt::Debug for TypeList {

@@ -335,9 +335,7 @@ impl EtcdConnection {
         A: Message + Send + Sync + 'static,
         B: Message + Default + Send + Sync + 'static,
     {
-        let mut grpc =
-            Grpc::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
-        ready(&mut grpc).await?;
+        let mut grpc = ready(self.channel.clone()).await?;
         let mut request = self.request(message);
         request.set_timeout(self.request_limit());
         let path = PathAndQuery::from_static(path);
@@ -354,9 +352,7 @@ impl EtcdConnection {
         A: Message + Send + Sync + 'static,
         B: Message + Default + Send + Sync + 'static,
     {
-        let mut grpc =
-            Grpc::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
-        ready(&mut grpc).await?;
+        let mut grpc = ready(self.channel.clone()).await?;
         let mut request = self.request(messages);
         require_leader(&mut request);
         let path = PathAndQuery::from_static(path);
@@ -467,9 +463,11 @@ fn require_leader<T>(request: &mut Request<T>) {
     request.metadata_mut().insert("hasleader", has_leader);
 }
 
-async fn ready(grpc: &mut Grpc<Channel>) -> Result<(), Status> {
+async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
+    let mut grpc = Grpc::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     let ready = grpc.ready().await;
-    ready.map_err(|error| Status::unavailable(chain(&error.to_string(), error.source())))
+    ready.map_err(|error| Status::unavailable(chain(&error.to_string(), error.source())))?;
+    Ok(grpc)
 }
 
 fn signed(revision: u64) -> i64 {

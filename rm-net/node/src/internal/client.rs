@@ -2,10 +2,8 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rm_core::id::{Boot, ResourceKey, TypeId};
-use rm_core::runtime::Domain;
 
 use crate::Client;
 use crate::context::promises::Promise;
@@ -29,12 +27,6 @@ pub trait ClientExt {
 
     /// Promises a resource to a caller. Panics unless the client is a node's proxy.
     fn promise(&self, type_id: TypeId, key: ResourceKey) -> Promise;
-}
-
-/// Creates a client for the domain of a model's node, whose lease is `lease`.
-#[must_use]
-pub fn client_in_model(domain: Domain, name: &str, lease: Duration) -> Client {
-    Client::in_model(domain, name, lease)
 }
 
 impl ClientExt for Client {

@@ -11,16 +11,19 @@ use crate::server::totals_by_name;
 #[cfg(feature = "dlm")]
 pub mod any_lock;
 mod client;
-mod methods;
 
-pub use self::client::{ClientExt, client_in_model};
-#[cfg(feature = "rustls")]
-pub use self::methods::TlsConfigExt;
-pub use self::methods::{ConnectErrorExt, OperatorExt, TransportExt};
+pub use self::client::ClientExt;
 pub use crate::client::builder::ClientBuilderExt;
+pub use crate::client::model::client_in_model;
 pub use crate::context::promises::Promise;
 pub use crate::node::builder::NodeBuilderExt;
 pub use crate::node::ext::NodeExt;
+pub use crate::node::proxy::ProxyExt;
+pub use crate::node::relay_restart::HandoverExt;
+pub use crate::operator::OperatorExt;
+pub use crate::transport::ext::TransportExt;
+#[cfg(feature = "rustls")]
+pub use crate::{client::builder::environment::tls_files_from_env, transport::tls::TlsConfigExt};
 
 // The way in which a blocked Python thread reads its own answer.
 pub use crate::peer::direct_reader::blocking::AnswerReader;
@@ -67,4 +70,10 @@ pub fn initial_counters() -> Vec<(String, u64)> {
     let mut counters = totals_by_name(&Totals::default());
     counters.extend(OperatorState::default().counters());
     counters
+}
+
+/// Returns `true` if the refusal is temporary, so that a retry may succeed.
+#[must_use]
+pub const fn may_pass(error: &crate::ConnectError) -> bool {
+    error.may_pass()
 }

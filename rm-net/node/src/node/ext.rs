@@ -2,7 +2,6 @@
 //!
 //! They form a trait, because public methods would become part of the API of `rm-net`.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +13,7 @@ use rm_core::view::RootId;
 use rm_core::wait_histogram::Waits;
 
 use super::Node;
-use crate::client::{Client, ClientBuilder};
-use crate::error::{ConnectError, InspectError};
+use crate::error::InspectError;
 
 /// Internal methods of [`Node`].
 pub trait NodeExt {
@@ -29,36 +27,11 @@ pub trait NodeExt {
     /// Makes the node report that it will stop within the given time.
     fn announce_end(&self, within: Duration);
 
-    /// Returns `true` if the node is a relay whose successor can continue its sessions.
-    fn can_hand_over(&self) -> bool;
-
     /// Asks a server's clients for their idle credit. Returns `true` if no loan remains.
     fn collect_idle_credit(&self) -> impl Future<Output = bool> + Send;
 
-    /// Makes a relay stop lending, and waits until its clients have returned all credit.
-    fn recall_idle_loans(&self) -> impl Future<Output = ()> + Send;
-
-    /// Stops a relay and saves its sessions for its successor. `proxy` is the relay's proxy, with a
-    /// description of its callers. The process must then exit.
-    fn hand_over(
-        &self,
-        proxy: Option<(&Client, Vec<u8>)>,
-    ) -> impl Future<Output = io::Result<()>> + Send;
-
     /// Returns `true` if this node is a cluster member that grants at least part of its share.
     fn is_granting_member(&self) -> bool;
-
-    /// Returns a client that borrows from this relay, in order to hold locks for callers without a
-    /// session. The client connects in the background. Panics unless the node is a relay.
-    ///
-    /// If the previous relay has left a proxy, `restore_holds` gets the description of its callers,
-    /// and must restore all of their holds or return `None`. Its result is returned if that proxy
-    /// is continued.
-    fn proxy<R>(
-        &self,
-        builder: ClientBuilder,
-        restore_holds: impl FnOnce(&Client, &[u8]) -> Option<R>,
-    ) -> impl Future<Output = Result<(Client, Option<R>), ConnectError>>;
 
     /// Returns `true` if access rules are configured.
     fn has_rules(&self) -> bool;
@@ -103,23 +76,8 @@ impl NodeExt for Node {
         self.context.operators.order_drain(within);
     }
 
-    fn can_hand_over(&self) -> bool {
-        Self::can_hand_over(self)
-    }
-
     fn collect_idle_credit(&self) -> impl Future<Output = bool> + Send {
         Self::collect_idle_credit(self)
-    }
-
-    fn recall_idle_loans(&self) -> impl Future<Output = ()> + Send {
-        Self::recall_idle_loans(self)
-    }
-
-    fn hand_over(
-        &self,
-        proxy: Option<(&Client, Vec<u8>)>,
-    ) -> impl Future<Output = io::Result<()>> + Send {
-        Self::hand_over(self, proxy)
     }
 
     fn is_granting_member(&self) -> bool {
@@ -129,14 +87,6 @@ impl NodeExt for Node {
             return lender.is_some_and(|lender| lender.is_granting(now));
         }
         false
-    }
-
-    fn proxy<R>(
-        &self,
-        builder: ClientBuilder,
-        restore_holds: impl FnOnce(&Client, &[u8]) -> Option<R>,
-    ) -> impl Future<Output = Result<(Client, Option<R>), ConnectError>> {
-        Self::proxy(self, builder, restore_holds)
     }
 
     fn has_rules(&self) -> bool {

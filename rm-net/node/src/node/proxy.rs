@@ -24,12 +24,23 @@ use crate::upstream::supervisor::RestoredSession;
 
 const LOG_TARGET: &str = "rm_net::node::handover";
 
-impl Node {
-    /// Starts this relay's proxy, which connects in the background.
+/// The start of a proxy, for the lock API of `rmd`.
+pub trait ProxyExt {
+    /// Returns a client that borrows from this relay, in order to hold locks for callers without a
+    /// session. The client connects in the background. Panics unless the node is a relay.
     ///
-    /// If the previous relay has left a proxy, `restore_holds` gets the description of its callers.
-    /// The result of `restore_holds` is returned if that proxy is continued.
-    pub(crate) async fn proxy<R>(
+    /// If the previous relay has left a proxy, `restore_holds` gets the description of its callers,
+    /// and must restore all of their holds or return `None`. Its result is returned if that proxy
+    /// is continued.
+    fn proxy<R>(
+        &self,
+        builder: ClientBuilder,
+        restore_holds: impl FnOnce(&Client, &[u8]) -> Option<R>,
+    ) -> impl Future<Output = Result<(Client, Option<R>), ConnectError>>;
+}
+
+impl ProxyExt for Node {
+    async fn proxy<R>(
         &self,
         builder: ClientBuilder,
         restore_holds: impl FnOnce(&Client, &[u8]) -> Option<R>,
@@ -54,7 +65,9 @@ impl Node {
         let client = self.create_proxy(builder, fresh_ticket()).await?;
         Ok((connect(client, Vec::new()), None))
     }
+}
 
+impl Node {
     async fn create_proxy(
         &self,
         builder: ClientBuilder,

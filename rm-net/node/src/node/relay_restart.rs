@@ -63,10 +63,26 @@ impl From<RestoreError> for io::Error {
     }
 }
 
-impl Node {
+/// The steps by which `rmd` hands a relay over to its successor.
+pub trait HandoverExt {
     /// Makes a relay stop lending, and waits until its clients have returned all credit. Requests
     /// keep waiting, and holders are not notified. Cancel safe.
-    pub(crate) async fn recall_idle_loans(&self) {
+    fn recall_idle_loans(&self) -> impl Future<Output = ()> + Send;
+
+    /// Returns `true` if this node is a relay whose successor can find a handover.
+    fn can_hand_over(&self) -> bool;
+
+    /// Stops a relay and saves its sessions for the next relay on the same Unix socket. `proxy` is
+    /// the relay's proxy, with a description of its callers. The process must exit afterward, even
+    /// after an error.
+    fn hand_over(
+        &self,
+        proxy: Option<(&Client, Vec<u8>)>,
+    ) -> impl Future<Output = io::Result<()>> + Send;
+}
+
+impl HandoverExt for Node {
+    async fn recall_idle_loans(&self) {
         let is_all_back = || {
             let creditors = self.context.peers.all().into_iter();
             let lent = creditors.filter(|peer| !Driver::of(&self.domain).stop_lending(peer.id));
@@ -82,15 +98,11 @@ impl Node {
         }
     }
 
-    /// Returns `true` if this node is a relay whose successor can find a handover.
-    pub(crate) fn can_hand_over(&self) -> bool {
+    fn can_hand_over(&self) -> bool {
         self.relay.is_some() && socket(&self.addresses).is_some() && cfg!(target_os = "linux")
     }
 
-    /// Stops a relay and saves its sessions for the next relay on the same Unix socket. `proxy` is
-    /// the relay's proxy, with a description of its callers. The process must exit afterward, even
-    /// after an error.
-    pub(crate) async fn hand_over(&self, proxy: Option<(&Client, Vec<u8>)>) -> io::Result<()> {
+    async fn hand_over(&self, proxy: Option<(&Client, Vec<u8>)>) -> io::Result<()> {
         let (Some(cluster), Some(socket)) = (&self.relay, socket(&self.addresses)) else {
             return Err(io::Error::other(
                 "the node is not a relay with a Unix socket",

@@ -4,7 +4,6 @@
 //! session with that member then starts without waiting for TCP and TLS.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::{Mutex, MutexGuard};
 
 use rm_process::Unpoisoned as _;
@@ -49,11 +48,5 @@ impl EarlyConnections {
 
     fn all(&self) -> MutexGuard<'_, BTreeMap<String, oneshot::Receiver<Stream>>> {
         self.0.lock().unpoisoned()
-    }
-}
-
-impl fmt::Debug for EarlyConnections {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EarlyConnections").finish_non_exhaustive()
     }
 }

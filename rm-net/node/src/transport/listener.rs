@@ -20,7 +20,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 #[cfg(feature = "rustls")]
 use tokio::sync::Semaphore;
 
-use super::{Address, Stream, Transport, resolve};
+use super::{Address, Stream, Transport, ext::TransportExt as _, resolve};
 use crate::error::StartError;
 use crate::sys::os::unix_socket::{self, SocketFile, UnixListener, UnixStream};
 use crate::sys::{AsFd as _, Shutdown, shutdown};

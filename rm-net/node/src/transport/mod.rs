@@ -38,6 +38,7 @@ use crate::sys::os::unix_socket::{self, UnixStream};
 
 pub(crate) mod discovery;
 pub(crate) mod early;
+pub(crate) mod ext;
 mod listener;
 pub(crate) mod packets;
 #[cfg(feature = "rustls")]
@@ -47,7 +48,7 @@ mod routes;
 pub(crate) mod stagger;
 mod stream;
 #[cfg(feature = "rustls")]
-mod tls;
+pub(crate) mod tls;
 
 pub(crate) use self::listener::{Caller, CallerAddress, Listeners, Unopened};
 pub(crate) use self::stream::Stream;
@@ -252,20 +253,12 @@ impl Transport {
     pub(crate) fn spawn_reloader(&self, executor: &Executor, ended: &CancellationToken) {
         #[cfg(feature = "rustls")]
         if let Some(tls) = &self.tls {
-            tls.remark();
+            tls::TlsConfigExt::remark(tls);
             let watch = tls.clone().watch(ended.clone());
             executor.spawn(watch);
         }
         #[cfg(not(feature = "rustls"))]
         let _ = (executor, ended);
-    }
-
-    /// Reloads the TLS files whenever they change, for a process that has no node.
-    pub(crate) async fn watch_certificates(&self) {
-        #[cfg(feature = "rustls")]
-        if let Some(tls) = &self.tls {
-            tls.clone().watch(CancellationToken::new()).await;
-        }
     }
 
     /// Waits until the TLS files have been reloaded. Never completes without TLS.
@@ -275,19 +268,5 @@ impl Transport {
             return tls.reloaded().await;
         }
         std::future::pending().await
-    }
-
-    /// Returns `true` if TCP callers must present a certificate.
-    pub(crate) fn knows_callers(&self) -> bool {
-        #[cfg(feature = "rustls")]
-        if let Some(tls) = &self.tls {
-            return tls.knows_callers();
-        }
-        false
-    }
-
-    /// Returns `true` if a server may listen on addresses other than loopback.
-    pub(crate) fn is_open_to_untrusted_peers(&self) -> bool {
-        self.knows_callers() || self.plain == Plain::Anywhere
     }
 }

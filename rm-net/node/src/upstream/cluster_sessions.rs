@@ -26,6 +26,7 @@ use rm_core::inspect::{Answer, Query};
 use rm_core::lease::LeaseTerms;
 use rm_core::view::{RootId, View};
 use rm_process::Unpoisoned as _;
+use rm_protocol::session::packet::Body;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -219,7 +220,8 @@ impl ClusterSessions {
         let (queries, executor) = (&self.context.queries, &self.context.executor);
         let peer = id.and_then(|id| self.context.peers.get(id));
         let peer = peer.ok_or(InspectError::Unavailable)?;
-        queries.ask(executor, &peer, query, timeout).await
+        let question = |id| Body::Inspect { id, query };
+        queries.send(executor, &peer, question, timeout).await
     }
 
     /// Registers the initial session as the session with member `root`. Returns the token that is

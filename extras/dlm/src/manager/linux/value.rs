@@ -139,7 +139,7 @@ pub(super) async fn acquire_reference(
             .submit(&mut reference)
             .await
             .is_ok()
-        && space.presence.all_follow_linux_rules().await
+        && space.presence.census.all_follow_linux_rules().await
     {
         let mut writer = None;
         let exclusive = CreditRequest::new(resource, Mode::Ex, None);

@@ -73,15 +73,18 @@ impl ClientBuilder {
     }
 }
 
+/// Returns the files that the `RM_TLS_*` variables name. A lone `RM_TLS_KEY` is ignored, because
+/// it may complete the configuration file of `rmd`.
+///
+/// # Errors
+///
+/// Fails if the variables name only half of an identity.
 #[cfg(feature = "rustls")]
-impl TlsConfig {
-    /// See [`TlsConfigExt::files_from_env`](crate::internal::TlsConfigExt::files_from_env).
-    pub(crate) fn files_from_env() -> Result<Option<TlsFiles>, String> {
-        if variable(CA).is_none() && variable(CERT).is_none() {
-            return Ok(None);
-        }
-        tls_files()
+pub fn tls_files_from_env() -> Result<Option<TlsFiles>, String> {
+    if variable(CA).is_none() && variable(CERT).is_none() {
+        return Ok(None);
     }
+    tls_files()
 }
 
 /// Returns the files that the variables name, if there are any.

@@ -15,11 +15,10 @@ use rm_protocol::session::packet::{HelloOptions, Predecessor};
 use super::{ClientBuilder, ClientBuilderExt as _, ClientStartup};
 use crate::client::exit::return_credit_at_exit;
 use crate::client::{Client, ClientBackend, ClientSessions, DEFAULT_ENDPOINT};
-use crate::context::borrower_name;
 use crate::context::client_options::ClientOptions;
 use crate::context::domain::{DomainLimits, FIRST_USE_TIME, start};
 use crate::context::promises::Proxy;
-use crate::context::{NodeContext, in_process, maintenance};
+use crate::context::{NodeContext, borrower_name, in_process, maintenance};
 use crate::data_dir::state_file::ClientStateFile;
 use crate::error::ConnectError;
 #[cfg(feature = "txn")]

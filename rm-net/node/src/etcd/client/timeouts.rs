@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::client::Grpc;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
@@ -93,8 +92,7 @@ impl EtcdConnection {
     }
 
     async fn check_health(&self) -> Result<HealthResponse, Status> {
-        let mut grpc = Grpc::new(self.channel.clone());
-        ready(&mut grpc).await?;
+        let mut grpc = ready(self.channel.clone()).await?;
 
         let mut request = Request::new(());
         require_leader(&mut request);

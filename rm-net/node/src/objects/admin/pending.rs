@@ -8,7 +8,7 @@ use rm_txn::{TransactionId, Version};
 
 use super::{ListingError, ObjectAdmin};
 use crate::objects::CommitError;
-use crate::objects::wire::pb::pending_entry::Role;
+pub use crate::objects::wire::pb::pending_entry::Role as PendingState;
 use crate::objects::wire::pb::request::Question;
 use crate::objects::wire::pb::response::Answer;
 use crate::objects::wire::{self, pb};
@@ -51,22 +51,6 @@ pub struct PendingTransaction {
     pub age: Duration,
 }
 
-/// The state of a transaction at one server.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum PendingState {
-    /// The transaction coordinator is acquiring the locks on the objects.
-    #[default]
-    Collecting,
-    /// The coordinator has committed, and some participants have not applied their changes.
-    Committed,
-    /// The participant is waiting for locks.
-    Waiting,
-    /// The participant has prepared and does not know the outcome.
-    Prepared,
-    /// The participant is applying the changes.
-    Applying,
-}
-
 /// An operator's decision about a stuck transaction.
 #[derive(Clone, Debug)]
 pub enum SettleAction {
@@ -92,13 +76,7 @@ impl PendingTransaction {
     fn of(entry: pb::PendingEntry) -> Self {
         Self {
             id: entry.id.as_ref().map(wire::id_in),
-            state: match entry.role() {
-                Role::Collecting => PendingState::Collecting,
-                Role::Committed => PendingState::Committed,
-                Role::Waiting => PendingState::Waiting,
-                Role::Prepared => PendingState::Prepared,
-                Role::Applying => PendingState::Applying,
-            },
+            state: entry.role(),
             coordinator: entry.coordinator_node,
             coordinator_database: entry.coordinator,
             keys: entry.keys,

@@ -17,8 +17,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rm_core::access::{Action, Identity, Target};
 use rm_core::id::ResourceKey;
-use rm_process::Unpoisoned as _;
-use rm_process::escape_text;
+use rm_process::{Unpoisoned as _, escape_text};
 use rm_txn::KEY_BYTES_MAX;
 
 use super::database::DatabaseSnapshot;

@@ -282,7 +282,7 @@ impl ObjectDriver {
                 Answer::Values(wire::values_out(&marks, &handle.addresses.names()))
             }
             ObjectQuery::Maintenance(request, who) => {
-                return self.maintenance.queue(request, who, reply);
+                return self.maintenance.queued.push((request, who, reply));
             }
             ObjectQuery::Pending => Answer::Pending(self.pending()),
             ObjectQuery::Settle(settlement) => self.settle(settlement),
@@ -483,9 +483,8 @@ impl ObjectDriver {
                     attempt,
                 } => {
                     let answer = self.ask_client(transaction, attempt);
-                    for reply in self.clients.remove(&transaction).unwrap_or_default() {
-                        spoken.extend([reply.put(answer.clone())]);
-                    }
+                    let replies = self.clients.remove(&transaction).into_iter().flatten();
+                    spoken.extend(replies.map(|reply| reply.put(answer.clone())));
                 }
                 Effect::Tell {
                     transaction,
@@ -494,9 +493,8 @@ impl ObjectDriver {
                     #[cfg(feature = "metrics")]
                     crate::telemetry::count_transaction(&outcome);
                     let answer = self.outcome_out(outcome);
-                    for reply in self.clients.remove(&transaction).unwrap_or_default() {
-                        spoken.extend([reply.put(answer.clone())]);
-                    }
+                    let replies = self.clients.remove(&transaction).into_iter().flatten();
+                    spoken.extend(replies.map(|reply| reply.put(answer.clone())));
                 }
                 Effect::Values {
                     token,

@@ -13,8 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rm_core::access::{Action, Identity, Target};
-use rm_process::Unpoisoned as _;
-use rm_process::escape_text;
+use rm_process::{Unpoisoned as _, escape_text};
 use rm_protocol::session::packet::{Body, RefuseCode, Welcome};
 use rm_txn::{KEY_BYTES_MAX, Operation, Part, Step};
 use tokio::sync::{Semaphore, watch};

@@ -16,8 +16,7 @@ use crate::objects::send_queue::{Reservation, SendItem, SendQueue};
 use crate::objects::wire::frame::weight::{self, PAGE_BYTES, UNIT_BYTES};
 use crate::objects::wire::pb::failure::Code;
 use crate::objects::wire::pb::response::Answer;
-use crate::objects::wire::{FRAME_BYTES_MAX, Said, pb};
-use crate::objects::wire::{failed, frame};
+use crate::objects::wire::{FRAME_BYTES_MAX, Said, failed, frame, pb};
 
 /// The state that all requests of one connection share.
 #[derive(Debug)]

@@ -316,38 +316,9 @@ impl TlsConfig {
         self.loaded().certificates.clone()
     }
 
-    /// Logs warnings about the loaded files, once per load. This is separate from loading, because
-    /// a daemon loads its files before logging is set up.
-    pub(crate) fn remark(&self) {
-        let loaded = self.loaded();
-        loaded.told.call_once(|| {
-            for (is_refused, text) in loaded.remarks(SystemTime::now()) {
-                if is_refused {
-                    tracing::error!(target: LOG_TARGET, "{text}");
-                } else {
-                    // Every other problem makes peers reject this process, so this warning must be
-                    // about a world-readable key.
-                    let file = loaded.open_key.as_ref().map(|key| key.display());
-                    tracing::warn!(target: LOG_TARGET, file = file.map(tracing::field::display), "{text}");
-                }
-            }
-        });
-    }
-
-    /// Returns the warnings about the loaded files.
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        let remarks = self.loaded().remarks(SystemTime::now());
-        remarks.into_iter().map(|(_, text)| text).collect()
-    }
-
     /// Describes each certificate, intermediate and CA that expires before `limit`.
     pub(crate) fn expiring_before(&self, limit: SystemTime) -> Vec<String> {
         diagnosis::expiring_before(&self.loaded(), limit)
-    }
-
-    /// The path of the key file, if it is world-readable.
-    pub(crate) fn open_key(&self) -> Option<PathBuf> {
-        self.loaded().open_key.clone()
     }
 
     fn stamps(&self) -> Vec<Option<Stamp>> {
@@ -382,21 +353,6 @@ impl TlsConfig {
             let this = self.clone();
             // The check blocks on file I/O.
             let _ = task::spawn_blocking(move || this.look()).await;
-        }
-    }
-
-    /// Reloads the files if they have changed, or if the last reload failed.
-    pub(crate) fn look(&self) {
-        let last = self.shared.attempt.lock().unpoisoned().clone();
-        if last == LoadAttempt::Succeeded(self.stamps()) {
-            return;
-        }
-        match self.reload() {
-            Ok(()) => tracing::info!(target: LOG_TARGET, "new certificates are in use"),
-            Err(error) if last == LoadAttempt::Failed(error.to_string()) => {}
-            Err(error) => {
-                tracing::error!(target: LOG_TARGET, %error, "the new certificates are not used")
-            }
         }
     }
 
@@ -551,6 +507,63 @@ impl Loaded {
         });
         let dates = dates.map(|text| (true, text));
         dates.chain(key.map(|text| (false, text))).collect()
+    }
+}
+
+/// Internal methods of [`TlsConfig`].
+pub trait TlsConfigExt {
+    /// Logs any warnings about the loaded files. The warnings are logged only once per load.
+    /// This is separate from loading, because a daemon loads its files before logging is set up.
+    fn remark(&self);
+
+    /// Returns the warnings that [`remark`](Self::remark) logs.
+    fn warnings(&self) -> Vec<String>;
+
+    /// Returns the path of the private key if every user can read it.
+    fn open_key(&self) -> Option<PathBuf>;
+
+    /// Reloads the files if they have changed, or if the last reload failed.
+    fn look(&self);
+}
+
+impl TlsConfigExt for TlsConfig {
+    fn remark(&self) {
+        let loaded = self.loaded();
+        loaded.told.call_once(|| {
+            for (is_refused, text) in loaded.remarks(SystemTime::now()) {
+                if is_refused {
+                    tracing::error!(target: LOG_TARGET, "{text}");
+                } else {
+                    // Every other problem makes peers reject this process, so this warning must be
+                    // about a world-readable key.
+                    let file = loaded.open_key.as_ref().map(|key| key.display());
+                    tracing::warn!(target: LOG_TARGET, file = file.map(tracing::field::display), "{text}");
+                }
+            }
+        });
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let remarks = self.loaded().remarks(SystemTime::now());
+        remarks.into_iter().map(|(_, text)| text).collect()
+    }
+
+    fn open_key(&self) -> Option<PathBuf> {
+        self.loaded().open_key.clone()
+    }
+
+    fn look(&self) {
+        let last = self.shared.attempt.lock().unpoisoned().clone();
+        if last == LoadAttempt::Succeeded(self.stamps()) {
+            return;
+        }
+        match self.reload() {
+            Ok(()) => tracing::info!(target: LOG_TARGET, "new certificates are in use"),
+            Err(error) if last == LoadAttempt::Failed(error.to_string()) => {}
+            Err(error) => {
+                tracing::error!(target: LOG_TARGET, %error, "the new certificates are not used")
+            }
+        }
     }
 }
 

@@ -24,25 +24,19 @@ impl Lender {
         type_id: TypeId,
         keys: &[ResourceKey],
     ) -> Duration {
-        let mut remaining = self.history.grace(now);
-        let Some(domain) = self.domain.upgrade() else {
-            return remaining;
+        let grace = self.history.grace(now);
+        let (Some(domain), Some(_)) = (self.domain.upgrade(), self.pseudo_debtors.next_end())
+        else {
+            return grace;
         };
-        if self.pseudo_debtors.next_end().is_none() {
-            return remaining;
-        }
 
-        for peer in keys
-            .iter()
+        keys.iter()
             .flat_map(|key| Driver::of(&domain).debtors(type_id, key))
-        {
-            if let Some(debtor) = self.pseudo_debtors.find(peer)
-                && debtor.holder == LoanHolder::Unknown
-            {
-                remaining = remaining.max(debtor.until.since(now));
-            }
-        }
-        remaining
+            .filter_map(|peer| self.pseudo_debtors.find(peer))
+            .filter(|debtor| debtor.holder == LoanHolder::Unknown)
+            .fold(grace, |longest, debtor| {
+                longest.max(debtor.until.since(now))
+            })
     }
 
     /// Returns `true` if the resource would open with a loan to an unknown debtor.

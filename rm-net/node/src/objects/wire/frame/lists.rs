@@ -58,8 +58,14 @@ const PEER_PART: &[Field] = &[Field::new("Part.steps", 1, SERVERS_MAX * STEPS_MA
 const LOCKED: &[Field] = &[Field::new("Locked.seen", 2, STEPS_MAX, &[])];
 
 #[cfg(test)]
+#[path = "../../../../../wire/src/tests/schema.rs"]
+mod schema;
+
+#[cfg(test)]
 mod tests {
-    use rm_wire::list_scan::schema::{counted_lists, declared_lists};
+    use rm_wire::list_scan::counted_lists;
+
+    use super::schema::declared_lists;
 
     #[test]
     fn every_list_of_the_object_schema_is_counted() {

@@ -26,6 +26,7 @@ use super::*;
 
 mod fast_codec;
 mod golden;
+pub(crate) mod schema;
 mod trace;
 
 proptest! {
