@@ -10,7 +10,7 @@ use rustls::pki_types::CertificateDer;
 use tempfile::TempDir;
 
 use super::files::identity;
-use super::{CertificateRole, TlsConfig, TlsError, TlsFiles};
+use super::{CertificateRole, TlsConfig, TlsConfigExt as _, TlsError, TlsFiles};
 use crate::transport::pem;
 
 /// An X.509 version 1 certificate, which `openssl x509 -req` creates if no extension is requested.
