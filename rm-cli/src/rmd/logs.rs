@@ -101,6 +101,7 @@ impl Logs {
     }
 
     /// Returns the current filter, as the user wrote it.
+    #[cfg(feature = "http")]
     pub(crate) fn filter(&self) -> String {
         let filter = self.filter.lock();
         filter.unpoisoned().clone()
