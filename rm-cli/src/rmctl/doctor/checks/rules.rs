@@ -2,16 +2,16 @@
 //! the server.
 
 use rm_core::inspect::{HealthView, MembersView, NodeRole};
-use rm_node::internal::is_loopback;
 
 use super::super::finding::{Check, Finding};
+use super::super::probe::is_local;
 
 const CHECK: &str = "rules";
 
 /// Returns the finding for a server's access rules.
 pub(super) fn all(address: &str, health: &HealthView, members: &MembersView) -> Finding {
     let check = Check::new(CHECK, address);
-    let is_reachable = !is_loopback(address);
+    let is_reachable = !is_local(address);
 
     let may = |action: &str| health.anonymous.split(' ').any(|name| name == action);
     match health.rules {
