@@ -261,11 +261,13 @@ impl ClusterSessions {
         }
         let endpoints = self.endpoints().join(",");
         if keeps_loans {
-            tracing::warn!(target: LOG_TARGET, endpoints, "{REPLACED}");
+            let warning = format!("{REPLACED}; held locks are claimed at the new service");
+            tracing::warn!(target: LOG_TARGET, endpoints, "{warning}");
+            self.context.warnings.push(warning);
         } else {
             tracing::error!(target: LOG_TARGET, endpoints, "{REPLACED}");
+            self.context.warnings.push(REPLACED.into());
         }
-        self.context.warnings.push(REPLACED.into());
     }
 
     /// Keeps the borrower disconnected while two services respond, if `survey` has found two.
