@@ -64,7 +64,8 @@ resources:
 
 etcd:
   # An image with etcd and etcdctl on the PATH, and the version in its tag. It needs no shell.
-  image: gcr.io/etcd-development/etcd:v3.5.33
+  # The default is the newest tested version. Version 3.5.33 has security fixes.
+  image: gcr.io/etcd-development/etcd:v3.5.30
   # A new installation with a higher number starts an empty etcd on the existing volumes.
   generation: 0
   extraArgs: []
