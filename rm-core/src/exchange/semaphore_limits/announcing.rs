@@ -165,10 +165,12 @@ impl Limits {
         self.members.is_exchanging
     }
 
-    /// Declares the types of a predecessor's ledgers. If they include a semaphore, no member may
-    /// assume that the cluster has none, although it has no entry until its ledger is restored.
-    pub fn expect_ledgers(&mut self, mut types: impl Iterator<Item = TypeId>) {
-        if types.any(|type_id| Some(type_id) == self.members.type_id) {
+    /// Declares a predecessor's ledger. If it may be a semaphore's, no member may assume that the
+    /// cluster has none, although it has no entry until its ledger is restored.
+    pub fn expect_ledger(&mut self, type_id: TypeId, key: &ResourceKey) {
+        // A member without the semaphores' type stores their ledgers, and can judge only by name.
+        let known = self.members.type_id;
+        if known == Some(type_id) || (known.is_none() && LimitId::of(key).is_some()) {
             self.members.start_exchange();
         }
     }
@@ -376,19 +378,16 @@ impl Limits {
 
     /// Returns the next time at which a message is due.
     pub fn next_tick(&self) -> Option<Time> {
-        let peers = self.members.peers.iter();
-        let times = peers.filter_map(|(&id, peer)| self.send_time(id, peer));
-        times.min()
+        let send_time = |(&id, peer)| self.send_time(id, peer);
+        self.members.peers.iter().filter_map(send_time).min()
     }
 
     /// Returns the log position before which enough members have answered.
     fn answered(&self) -> Serial {
-        let (members, epoch) = (&self.members, self.members.epoch());
+        let (by_all, epoch) = (self.members.answered_by_all(), self.members.epoch());
         match self.records.has_all_lists(epoch) && !self.records.is_out_of_room(epoch) {
-            true => members
-                .answered_by_all()
-                .max(members.answered_by_majority()),
-            false => members.answered_by_all(),
+            true => by_all.max(self.members.answered_by_majority()),
+            false => by_all,
         }
     }
 

@@ -405,6 +405,15 @@ fn cluster_without_semaphores_sends_nothing() {
 }
 
 #[test]
+fn member_without_the_type_expects_a_semaphore_only_for_a_name_with_a_limit() {
+    let mut limits = Limits::default();
+    limits.expect_ledger(TYPE, &key("slots"));
+    assert!(!limits.is_exchanging());
+    limits.expect_ledger(TYPE, &key("slots#2"));
+    assert!(limits.is_exchanging());
+}
+
+#[test]
 fn many_open_names_cause_no_idle_traffic() {
     let mut cluster = Cluster::new(2);
     let keys = Vec::from_iter((0..MANY).map(|name| key(&format!("{name}#2"))));
