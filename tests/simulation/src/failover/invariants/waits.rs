@@ -32,16 +32,14 @@ impl<T: ResourceType> World<T> {
             return Ok(());
         }
 
-        // A wait that began with mixed types can last until after the faults have ended.
-        let drops_lists = [Extra::MixedReleases, Extra::MixedTypes];
-        let is_excused = self.now < self.unlisted_until
-            || lender.lacks_borrower_list(local)
-            || drops_lists.iter().any(|extra| self.plan.has(*extra));
+        let is_excused = self.now < self.unlisted_until || lender.lacks_borrower_list(local);
         let remaining = lender.unknown_loans_remaining(local, T::ID, &self.keys);
         if is_excused && !remaining.is_zero() {
             self.unlisted_until = self.now.after(2 * LEASE);
         }
-        if is_excused {
+
+        let drops_lists = [Extra::MixedReleases, Extra::MixedTypes];
+        if is_excused || drops_lists.iter().any(|extra| self.plan.has(*extra)) {
             return Ok(());
         }
 
