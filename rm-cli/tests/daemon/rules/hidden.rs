@@ -196,7 +196,14 @@ fn try_http(site: &Site, findings: &mut Findings) {
     for timeout_ms in [0, 200] {
         let request = json!({"name": "shelf/own", "type": "path", "timeout_ms": timeout_ms});
         let (path, body) = (format!("/v1/holds/a{timeout_ms:031x}"), request.to_string());
-        let answer = http::request(api, "PUT", &path, JSON, &body);
+        let mut answer = http::request(api, "PUT", &path, JSON, &body);
+
+        // A waiting request has no error yet, and its intentions would block the requests below.
+        while answer.json()["state"] == "waiting" {
+            let renew = format!("{path}/renew");
+            answer = http::request(api, "POST", &renew, JSON, r#"{"known": "waiting"}"#);
+        }
+        findings.expect(&body, answer.json()["holders"].is_array(), &answer.body);
         findings.expect_no_secret(&body, &answer.body);
     }
 
