@@ -21,6 +21,7 @@ const LEASE: Duration = Duration::from_secs(15);
 fn saved_semaphore() -> SavedLedgers {
     let ledger = ReportedLedger {
         is_listed: false,
+        revoked_for: Duration::ZERO,
         type_id: SemaphoreType::ID,
         key: ResourceKey::new(b"slots#2").expect("a name"),
         version: 1,

@@ -36,6 +36,7 @@ use crate::ledger::LoanHolder;
 use crate::time::Time;
 use crate::view::{Member, MemberState, RootId, View};
 
+mod eviction;
 mod floor;
 mod withheld;
 
@@ -131,13 +132,16 @@ struct ReportEvidence {
 pub struct History {
     me: RootId,
     past: Vec<AdoptedView>,
+    /// The names that were released by force, with the expiry of their revoked loans.
+    revoked: BTreeMap<ResourceKey, Time>,
 }
 
 impl History {
     /// Creates the history of the member `me`, which has adopted no view yet.
     pub const fn new(me: RootId) -> Self {
         let past = Vec::new();
-        Self { me, past }
+        let revoked = BTreeMap::new();
+        Self { me, past, revoked }
     }
 
     /// Returns the current view.

@@ -160,6 +160,9 @@ pub struct ReportedLedger {
     /// Whether only the processes in the reporter's own [list](Report::kept) may have the loans
     /// whose holder is unknown.
     pub is_listed: bool,
+    /// How long a debtor may claim a loan that was released by force, in real time. The receiver
+    /// keeps the ledger until then.
+    pub revoked_for: Duration,
 }
 
 impl Report {

@@ -5,10 +5,7 @@
 //! `table::reclaim`.
 
 use core::time::Duration;
-use std::sync::Arc;
 
-use crate::handover::history::{History, MissingLedger, RootStatus};
-use crate::id::{ResourceKey, TypeId};
 use crate::owner::CompactOwner;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
@@ -135,38 +132,11 @@ pub(in crate::runtime) struct Round {
     /// The number of resources that must still return their credit to bring the cache within its
     /// limits.
     pub(crate) excess: u64,
-    /// The root's grace period, if it is in one.
-    pub(crate) grace: Option<GracePeriod>,
+    /// The exact time at which the sweep began.
+    pub(crate) began: Time,
     /// Whether the next sweep must follow soon, because credit was used or transferred, or will be
     /// returned after its first use.
     pub(crate) is_busy: bool,
-}
-
-impl Round {
-    /// Returns `true` if the resource `key` may be evicted once it is idle.
-    pub(crate) fn may_evict(&self, key: &ResourceKey) -> bool {
-        self.grace.as_ref().is_none_or(|grace| grace.may_evict(key))
-    }
-}
-
-/// A moment at which some resources of a root may have loans that are in no ledger.
-pub(in crate::runtime) struct GracePeriod {
-    pub(crate) history: Arc<History>,
-    pub(crate) now: Time,
-    pub(crate) type_id: TypeId,
-}
-
-impl GracePeriod {
-    /// Returns `true` if the resource `key` may be evicted once it is idle.
-    ///
-    /// A withheld resource must stay. Only its ledger shows that all of its credit was claimed and
-    /// returned, so the root would withhold the resource again.
-    pub(crate) fn may_evict(&self, key: &ResourceKey) -> bool {
-        matches!(
-            self.history.root_status(self.now, self.type_id, key),
-            RootStatus::Active(MissingLedger::Free | MissingLedger::Doubtful)
-        )
-    }
 }
 
 impl Age {

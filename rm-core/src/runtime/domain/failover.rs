@@ -95,10 +95,10 @@ impl<'a> Driver<'a> {
         *self.context().term.lock() = Some(term);
     }
 
-    /// Applies [`History::postpone`] to the stored history, which may lag behind the lender's.
-    pub fn postpone_unknown_loans(self, now: Time, floor: Time) {
+    /// Applies `change` to the stored history, which may lag behind the lender's.
+    pub fn change_term(self, change: impl FnOnce(&mut History)) {
         if let Some(term) = &mut *self.context().term.lock() {
-            Arc::make_mut(term).postpone(now, floor);
+            change(Arc::make_mut(term));
         }
     }
 

@@ -5,7 +5,7 @@
 //! applies these rules:
 //!
 //! * An unused resource with no loans is **evicted**. The shard keeps its high-water marks. If a
-//!   root withholds the name during a grace period, it compacts the resource instead.
+//!   root's history of views needs the ledger, the root compacts the resource instead.
 //! * A debtor **returns** credit that has not been used for
 //!   [`idle_time`](crate::runtime::DomainSettings::idle_time). Clients and relays return credit that
 //!   was used only once much sooner, because it saves little and slows down a change of root.
@@ -45,9 +45,7 @@ use crate::credit::Credit;
 use crate::id::{PeerId, ResourceKey};
 use crate::owner::CompactOwner;
 use crate::resource::ResourceType;
-use crate::runtime::context::eviction::{
-    Age, CacheBudget, EvictionVerdict, GracePeriod, Round, Tick, Use,
-};
+use crate::runtime::context::eviction::{Age, CacheBudget, EvictionVerdict, Round, Tick, Use};
 use crate::runtime::resource::compact::CompactLedger;
 use crate::runtime::resource::{Resource, ResourceState};
 use crate::runtime::settings::Role;
@@ -121,21 +119,11 @@ impl<T: ResourceType> Table<T> {
         count.saturating_sub(budget.resources).max(by_bytes)
     }
 
-    /// Returns the root's grace period, if it is in one at `now`.
-    pub(super) fn grace_period(&self, now: Time) -> Option<GracePeriod> {
-        let history = self.context.term()?;
-        let type_id = self.kind_id();
-        (!history.grace(now).is_zero()).then_some(GracePeriod {
-            history,
-            now,
-            type_id,
-        })
-    }
-
-    /// Returns `true` if the resource `key` may be evicted once it is idle.
+    /// Returns `true` if the resource `key` may be evicted once it is idle. Call this after finding
+    /// the resource idle, because a forced release changes the history before it ends the loans.
     pub(super) fn may_evict(&self, now: Time, key: &ResourceKey) -> bool {
-        self.grace_period(now)
-            .is_none_or(|grace| grace.may_evict(key))
+        let history = self.context.term();
+        history.is_none_or(|history| history.may_evict(now, self.kind_id(), key))
     }
 
     /// Returns the initial state for one eviction pass or sweep.
@@ -147,7 +135,7 @@ impl<T: ResourceType> Table<T> {
 
         let now = self.context.host.now();
         Round {
-            grace: self.grace_period(now),
+            began: now,
             now: Tick::at(now),
             is_root: budget.is_none(),
             budget,
@@ -266,12 +254,12 @@ impl<T: ResourceType> Table<T> {
             // A root is evicted in its live form, which has the high-water marks.
             if let ShardEntry::Compact(compact, _) = entry
                 && compact.ledger.owner.is_empty_root()
-                && round.may_evict(&compact.key)
+                && self.may_evict(round.began, &compact.key)
             {
                 self.wake(entry, view_epoch);
             }
 
-            let verdict = Self::judge(entry, round, &creditors);
+            let verdict = self.judge(entry, round, &creditors);
             round.is_busy |= !matches!(verdict, EvictionVerdict::Stay);
             match verdict {
                 EvictionVerdict::Stay => {}
@@ -351,12 +339,13 @@ impl<T: ResourceType> Table<T> {
 
     /// Decides what to do with the resource in a shard entry.
     fn judge(
+        &self,
         entry: &mut ShardEntry<T>,
         round: &mut Round,
         creditors: &[PeerId],
     ) -> EvictionVerdict<T::Credit> {
         match entry {
-            ShardEntry::Live(resource, _) => Self::judge_live(resource, round),
+            ShardEntry::Live(resource, _) => self.judge_live(resource, round),
             // A root has no credit to return.
             ShardEntry::Compact(..) if round.is_root => EvictionVerdict::Stay,
             ShardEntry::Compact(compact, _) => {
@@ -373,7 +362,11 @@ impl<T: ResourceType> Table<T> {
 
     /// Decides what to do with a live resource. The caller must hold the shard's lock.
     #[inline]
-    fn judge_live(resource: &Arc<Resource<T>>, round: &mut Round) -> EvictionVerdict<T::Credit> {
+    fn judge_live(
+        &self,
+        resource: &Arc<Resource<T>>,
+        round: &mut Round,
+    ) -> EvictionVerdict<T::Credit> {
         // A count of 1 means that only the shard refers to the resource. We hold the shard's lock,
         // so no other thread can reach it.
         let is_unshared = Arc::strong_count(resource) == 1;
@@ -389,7 +382,7 @@ impl<T: ResourceType> Table<T> {
 
         resource.visit(|usage, age, owner| {
             let is_idle = is_unshared && usage.used != Use::Now && owner.is_idle();
-            if is_idle && round.may_evict(resource.key()) {
+            if is_idle && self.may_evict(round.began, resource.key()) {
                 return EvictionVerdict::Evict;
             }
 
@@ -482,8 +475,6 @@ impl<T: ResourceType> Table<T> {
         }
 
         let now = self.context.host.now();
-        let grace = self.grace_period(now);
-        let may_evict = || grace.is_none_or(|grace| grace.may_evict(resource.key()));
         let (is_idle, compact, age) = resource.visit(|usage, age, owner| {
             // The visit has cleared the evidence of the use, which the next sweep would need.
             if usage.used != Use::No {
@@ -491,7 +482,7 @@ impl<T: ResourceType> Table<T> {
             }
 
             let is_unused = usage.used != Use::Now;
-            let is_idle = is_unused && owner.is_idle() && may_evict();
+            let is_idle = is_unused && owner.is_idle() && self.may_evict(now, resource.key());
             let compact = (is_unused && owner.is_cheap_to_compact()).then(|| owner.compact());
             (is_idle, compact.flatten(), *age)
         });

@@ -389,6 +389,7 @@ impl Lender {
             ledger: reported.book,
             until: until.collect(),
         };
+        (self.history).note_revoked(now, &reported.key, reported.revoked_for);
         let key = (reported.type_id, reported.key);
         self.copies
             .entry(Some(self.me))

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use rm_core::credit::Opaque;
+use rm_core::handover::history::History;
 use rm_core::handover::report::ReportedLedger;
 use rm_core::id::{LoanId, ResourceKey, TypeId};
 use rm_core::lease::LeaseTerms;
@@ -52,9 +53,11 @@ impl LedgerCopy {
         }
     }
 
-    pub(super) fn reported(self, now: Time, (type_id, key): Key) -> ReportedLedger {
+    pub(super) fn reported(self, now: Time, history: &History, key: Key) -> ReportedLedger {
+        let (type_id, key) = key;
         let left = |until: &Time| LeaseTerms::remaining(until.since(now));
         ReportedLedger {
+            revoked_for: history.revoked_for(now, &key),
             type_id,
             key,
             version: self.version,
@@ -109,10 +112,9 @@ impl Copies {
         copies.any(|copy| copy.is_own && copy.is_listed)
     }
 
-    /// Returns the copies from `index` on, as a report contains them.
-    pub(super) fn reported(&self, now: Time, index: usize) -> impl Iterator<Item = ReportedLedger> {
-        let unpacked = self.0.range(index..).map(PackedCopy::unpack);
-        unpacked.map(move |(key, copy)| copy.reported(now, key))
+    /// Returns the copies from `index` on.
+    pub(super) fn starting_at(&self, index: usize) -> impl Iterator<Item = (Key, LedgerCopy)> {
+        self.0.range(index..).map(PackedCopy::unpack)
     }
 
     /// Returns the expiry time of each loan.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use rm_core::driver::Driver;
 use rm_core::handover::Release;
 use rm_core::handover::pseudo_debtors::PseudoDebtor;
-use rm_core::handover::report::Report;
+use rm_core::handover::report::{Report, ReportedLedger};
 use rm_core::id::{Incarnation, PeerId, ResourceKey, TypeId};
 use rm_core::ledger::LoanHolder;
 use rm_core::runtime::Domain;
@@ -96,12 +96,8 @@ impl Lender {
         let mut kept = self.lists.of_gone(|id| view.has(id));
         kept.extend(self.reported_awaited(now));
         let others = view.members().iter().map(|member| member.id());
-        let reports = others.filter(|&id| id != self.me).map(|id| {
-            let copies = self.copies.get(&Some(id)).into_iter();
-            let ledgers = copies.flat_map(|copies| copies.reported(now, 0));
-            (id, parts(&first, &kept, ledgers))
-        });
-        let reports = reports.collect();
+        let report = |id| (id, parts(&first, &kept, self.reported_ledgers(now, id, 0)));
+        let reports = others.filter(|&id| id != self.me).map(report).collect();
         self.reporting.begin(view.epoch(), view.lease(), reports);
         self.reporting.floor = self.renewals.reported_floor;
     }
@@ -128,11 +124,21 @@ impl Lender {
         } = self.reporting.next_to_send(now, to, window)?;
 
         // The copies are dropped only after the member has received every part.
-        if let Some(copies) = self.copies.get(&Some(to)) {
-            let reported = copies.reported(now, ledgers.start);
-            report.books = reported.take(ledgers.len()).collect();
-        }
+        let reported = self.reported_ledgers(now, to, ledgers.start);
+        report.books = reported.take(ledgers.len()).collect();
         Some(report)
+    }
+
+    /// Returns the copies for the member `to` from `index` on, as a report contains them.
+    fn reported_ledgers(
+        &self,
+        now: Time,
+        to: RootId,
+        index: usize,
+    ) -> impl Iterator<Item = ReportedLedger> {
+        let copies = self.copies.get(&Some(to)).into_iter();
+        let copies = copies.flat_map(move |copies| copies.starting_at(index));
+        copies.map(move |(key, copy)| copy.reported(now, &self.history, key))
     }
 }
 

@@ -91,7 +91,7 @@ impl Lender {
             self.pseudo_debtors.postpone(now, holder, until);
         }
         self.history.postpone(now, until);
-        Driver::of(&domain).postpone_unknown_loans(now, until);
+        Driver::of(&domain).change_term(|term| term.postpone(now, until));
         if let Some(inherited) = &mut self.inherited {
             inherited.until = inherited.until.max(until);
         }

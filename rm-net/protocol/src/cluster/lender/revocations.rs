@@ -1,12 +1,14 @@
 //! The forced releases that a debtor may have missed.
 //!
 //! The operator is told when such a debtor's lease ends. Another root must not extend that time, so
-//! a revoked loan is handed over without its holder, and cannot be claimed. Orphaned loans are
-//! renewed together, so those renewals pause. A crash of this member loses both precautions.
+//! a revoked loan is handed over without its holder, and cannot be claimed. A closed loan is in no
+//! ledger, so each root keeps the resource's ledger as the proof. Orphaned loans are renewed
+//! together, so those renewals pause. A crash of the resource's root loses these precautions.
 
 use std::collections::BTreeMap;
 
 use rm_core::credit::Opaque;
+use rm_core::driver::Driver;
 use rm_core::id::{LoanId, PeerId, ResourceKey, TypeId};
 use rm_core::lease::LeaseTerms;
 use rm_core::ledger::{Ledger, LoanHolder};
@@ -45,9 +47,17 @@ impl Lender {
     pub fn on_revoking(&mut self, now: Time, type_id: TypeId, key: &ResourceKey, lent: &Lent) {
         let lease = self.view().map(|view| self.claimed_lease(view.lease()));
         let lease_end = now.after(LeaseTerms::wait(lease.unwrap_or_default()));
+        let mut last_end = now;
         for &(debtor, loan) in &lent.loans {
             let until = self.inherited_until(debtor).unwrap_or(lease_end);
             (self.revocations.0).insert(((type_id, key.clone()), loan), until);
+            last_end = last_end.max(until);
+        }
+
+        let remaining = last_end.since(now);
+        self.history.note_revoked(now, key, remaining);
+        if let Some(domain) = self.domain.upgrade() {
+            Driver::of(&domain).change_term(|term| term.note_revoked(now, key, remaining));
         }
     }
 

@@ -45,7 +45,7 @@ pub struct SavedLedgers {
     pub renewal_pause: Duration,
     /// The state of the resources that have no ledger.
     pub missing: MissingValues,
-    /// The ledgers that contain a loan or a value.
+    /// The ledgers that contain a loan or a value, or that prove a forced release.
     pub books: Vec<ReportedLedger>,
 }
 
@@ -95,8 +95,9 @@ impl Lender {
         domain.shut_down();
 
         let omitted = Driver::of(&domain).loans_above(SAVED_LOANS_MAX);
+        let is_revoked = |key: &ResourceKey| !term.revoked_for(now, key).is_zero();
         let stays = |type_id, key: &ResourceKey| {
-            (omitted.get(&type_id)).is_some_and(|names| names.contains(key))
+            (omitted.get(&type_id)).is_some_and(|names| names.contains(key)) && !is_revoked(key)
         };
         self.move_to_copies(&domain, &rootless, &stays, view.epoch(), frozen);
         if !omitted.is_empty() {
@@ -110,7 +111,8 @@ impl Lender {
             // The list of awaited processes is not saved.
             copy.is_listed = false;
             let is_needed = copy.ledger.value.is_some() || !copy.ledger.loans.is_empty();
-            (copy.is_own && is_needed).then(|| copy.reported(now, key))
+            let is_saved = copy.is_own && (is_needed || is_revoked(&key.1));
+            is_saved.then(|| copy.reported(now, &term, key))
         });
         let ledgers = ledgers.collect();
 
@@ -181,6 +183,7 @@ impl Lender {
             let ends = (saved.book.loans.iter().zip(&saved.remaining))
                 .map(end)
                 .collect();
+            (self.history).note_revoked(now, &saved.key, saved.revoked_for);
             let copy = LedgerCopy::own(version, saved.book, ends);
             let rootless = self.copies.entry(None).or_default();
             rootless.push((saved.type_id, saved.key), copy);

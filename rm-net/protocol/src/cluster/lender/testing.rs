@@ -39,9 +39,11 @@ impl Lender {
             })
     }
 
-    /// Returns `true` if the resource would open with a loan to an unknown debtor.
-    pub fn withholds(&self, now: Time, type_id: TypeId, key: &ResourceKey) -> bool {
+    /// Returns `true` if the resource would open with a loan to an unknown debtor, or if its ledger
+    /// is the proof of a forced release.
+    pub fn needs_ledger(&self, now: Time, type_id: TypeId, key: &ResourceKey) -> bool {
         let status = self.history.root_status(now, type_id, key);
         matches!(status, RootStatus::Active(MissingLedger::Unknown(..)))
+            || !self.history.revoked_for(now, key).is_zero()
     }
 }

@@ -55,8 +55,8 @@ impl<T: ResourceType> World<T> {
 }
 
 impl Lending {
-    /// Runs an eviction sweep, and checks that a grace period keeps only the idle resources that
-    /// the root withholds. Returns `true` if the sweep has evicted a resource in a grace period.
+    /// Runs an eviction sweep, and checks that a grace period keeps only the idle resources whose
+    /// ledgers the root needs. Returns `true` if the sweep has evicted a resource in a grace period.
     pub(in crate::failover) fn sweep<T: ResourceType>(&self, now: Time) -> Result<bool, Fault> {
         let count = Driver::of(&self.domain).resource_count();
         Driver::of(&self.domain).sweep();
@@ -65,7 +65,7 @@ impl Lending {
         }
 
         let mut idle = Driver::of(&self.domain).idle_resources::<T>().into_iter();
-        match idle.find(|key| !self.lender.withholds(now, T::ID, key)) {
+        match idle.find(|key| !self.lender.needs_ledger(now, T::ID, key)) {
             Some(key) => Err(Fault(format!(
                 "{} keeps the idle resource {key}, which takes the place of a new name",
                 self.lender.id()
