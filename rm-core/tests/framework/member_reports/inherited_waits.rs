@@ -17,8 +17,11 @@ const MOMENT: Duration = Duration::from_millis(100);
 /// Lets the client borrow from member 0, which then fails before member 2 has joined. Returns two
 /// names that member 2 will serve: one that the client holds, and one that was never used.
 fn before_a_join() -> (Cluster, ResourceKey, ResourceKey) {
+    before_a_join_to(Cluster::new())
+}
+
+fn before_a_join_to(mut cluster: Cluster) -> (Cluster, ResourceKey, ResourceKey) {
     let later = Cluster::of_three();
-    let mut cluster = Cluster::new();
     cluster.change_to(&[0, 1]);
     let [held, unused] = ["held/", "unused/"].map(|directory| {
         let mut names = later.names_at(2, directory, 50).into_iter();
@@ -98,6 +101,22 @@ fn wait_ends_with_the_last_claim_after_more_views_than_a_member_remembers() {
         cluster.say_claims(2, CLIENT);
         assert!(cluster.is_free(&held));
     }
+}
+
+#[test]
+fn wait_ends_with_the_last_claim_after_passing_through_a_member_without_the_type() {
+    let (mut cluster, held, _) = before_a_join_to(Cluster::with_type_at(&[0, 1]));
+    assert!(!cluster.is_free(&held), "member 1 now has a ledger");
+    (0..2 * rm_core::handover::history::PAST_MAX).for_each(|_| cluster.change_to(&[1, 2]));
+
+    cluster.leaving = vec![2];
+    cluster.change_to(&[1, 2]);
+    cluster.pass(MOMENT);
+    assert!(!cluster.is_free(&held));
+
+    cluster.say_claims(1, CLIENT);
+    cluster.pass(MOMENT);
+    assert!(cluster.is_free(&held));
 }
 
 #[test]

@@ -247,6 +247,11 @@ impl Lender {
         let listed = pending.peers.iter().filter(|(group, _)| group.is_listed);
         self.await_restored(now, listed.map(|(_, &peer)| peer));
 
+        // The next root of a ledger that this member cannot serve waits for the same processes.
+        if self.unserved.needs_list() {
+            self.awaited_elsewhere = self.inherited_borrowers();
+        }
+
         self.note_inherited_debtors(pending.peers.into_values());
         if pending.is_readable {
             self.pseudo_debtors.remove(pending.unknown);

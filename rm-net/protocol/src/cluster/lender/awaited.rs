@@ -62,8 +62,8 @@ impl Lender {
             return;
         }
 
-        let is_needed =
-            self.history.needs_list(now) || self.copies.values().any(Copies::needs_list);
+        let mut stored = self.copies.values().chain([&self.unserved]);
+        let is_needed = self.history.needs_list(now) || stored.any(Copies::needs_list);
         let closed = &self.closed;
         (self.awaited_elsewhere).retain(|&process, _| is_needed && !closed.contains(process));
     }

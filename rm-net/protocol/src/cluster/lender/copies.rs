@@ -106,10 +106,9 @@ impl Copies {
         self.0.is_empty()
     }
 
-    /// Returns `true` if a copy relies on this member's list of awaited processes.
+    /// Returns `true` if a copy relies on a list of awaited processes.
     pub(super) fn needs_list(&self) -> bool {
-        let mut copies = self.0.iter().map(|packed| &packed.rest);
-        copies.any(|copy| copy.is_own && copy.is_listed)
+        self.0.iter().any(|packed| packed.rest.is_listed)
     }
 
     /// Returns the copies from `index` on.

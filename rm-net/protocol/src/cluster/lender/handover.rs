@@ -60,7 +60,10 @@ impl Lender {
             } else {
                 let floor = self.renewals.floor.until;
                 let until = copy.until.iter().map(|&until| until.max(floor)).collect();
-                let copy = LedgerCopy::own(version, copy.ledger, until);
+                let copy = LedgerCopy {
+                    is_listed: copy.is_listed,
+                    ..LedgerCopy::own(version, copy.ledger, until)
+                };
                 assign(&mut self.copies, view, key, copy);
             }
         }

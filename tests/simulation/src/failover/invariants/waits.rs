@@ -38,8 +38,7 @@ impl<T: ResourceType> World<T> {
             self.unlisted_until = self.now.after(2 * LEASE);
         }
 
-        let drops_lists = [Extra::MixedReleases, Extra::MixedTypes];
-        if is_excused || drops_lists.iter().any(|extra| self.plan.has(*extra)) {
+        if is_excused || self.plan.has(Extra::MixedReleases) {
             return Ok(());
         }
 
