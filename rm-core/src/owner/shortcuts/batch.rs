@@ -3,13 +3,13 @@
 //! Requests for different [intervals](crate::owner::features::intervals) are independent, so a pass
 //! must visit all of them. One request can also overlap many intervals. If every input caused such
 //! a pass, a burst of inputs would take quadratic time and delay the node's lease renewals. The same
-//! holds for a lock's `try` requests, and for the wants at a relay, which rarely form a tail.
+//! holds for `try` requests, and for a lock's wants at a relay, which rarely form a tail.
 //!
 //! A batched input updates the ledger immediately, but leaves the decisions to a later pass. This
 //! delays them by about the duration of one pass, and does not change the order of requests. Inputs
 //! that arrive one at a time gain nothing, so batching pauses after a batch that saved little work.
 //!
-//! *Work* is measured in the requests, intervals and holds that a pass examines.
+//! *Work* is measured in the requests, intervals, holds and recall steps that a pass examines.
 
 use core::time::Duration;
 
@@ -34,6 +34,9 @@ const DELAY_PER_WORK: Duration = Duration::from_micros(4);
 
 /// Number of debtors that a pass can check for one request with one unit of work.
 const DEBTORS_PER_WORK: usize = 16;
+
+/// The work of one step in a recall for `try` requests, which is a question and its answer.
+const WORK_PER_STEP: usize = 2;
 
 /// The cost of recent passes over the queue, and the inputs since the last one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -102,6 +105,7 @@ impl<T: ResourceType> Owner<T> {
     pub(in crate::owner) fn note_walk(&mut self, walk: &Walk<T>) {
         let has_debtors = || self.debtors.has_requesters() || !self.credit.lent().is_empty();
         let may_be_long = || walk.tries > 0 || (!self.is_root() && has_debtors());
+        let passes_try_on = || self.recall_steps().any(|step| step.try_only);
         if T::Credit::INTERVALS.is_some() || (may_be_long() && self.has_spare_shares()) {
             let waits = if walk.is_cut {
                 self.waiting.unparked_len()
@@ -111,6 +115,9 @@ impl<T: ResourceType> Owner<T> {
             let per_request = 1 + self.debtors.loan_holders().len() / DEBTORS_PER_WORK;
             let steps = self.recall_steps().map(|step| interval_count(&step.keep));
             self.note_work(walk.intervals + waits * per_request + steps.sum::<usize>());
+        } else if walk.gathering.is_some() || (self.counts_units() && passes_try_on()) {
+            let steps = walk.plans.iter().map(|(_, plan)| plan.steps.len());
+            self.note_work(walk.tries + WORK_PER_STEP * steps.sum::<usize>());
         }
     }
 

@@ -7,3 +7,4 @@ mod queues;
 mod random;
 mod renaming;
 mod timeouts;
+mod tries;
