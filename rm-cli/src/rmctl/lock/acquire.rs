@@ -53,7 +53,7 @@ pub(crate) struct Taken {
     domain: Option<Domain>,
     /// The addresses of the lock service.
     pub(super) issuer: Vec<String>,
-    /// The incarnation of the client. `None` for file locks.
+    /// The incarnation by which nested calls name this one. `None` for file locks and `--close`.
     pub(super) boot: Option<Boot>,
 }
 

@@ -152,6 +152,18 @@ fn daemon_that_waits_for_the_lock_of_its_starter_is_no_deadlock() {
 }
 
 #[test]
+fn background_job_that_its_call_does_not_wait_for_is_no_deadlock() {
+    let daemon = Daemon::start();
+    let script = format!("{} lock -w 120 x -- true & read line", *RMCTL);
+    let _call = daemon.hold(&["-o", "x"], &script);
+
+    let told = until_why(&daemon, "x", |told| {
+        count(&told["waits"][0]["holders"]) == 1
+    });
+    assert_eq!(count(&told["paths"]), 0, "{told}");
+}
+
+#[test]
 fn why_follows_a_holder_that_waits_for_another_lock() {
     let daemon = Daemon::start();
     let _other = daemon.hold(&["y"], "read line");
