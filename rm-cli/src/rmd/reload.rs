@@ -87,6 +87,9 @@ impl Reload {
                  until the next start"
             );
         } else {
+            if *node.rules() != plan.rules {
+                tracing::info!(target: LOG_TARGET, "the access rules have changed");
+            }
             let node = node.clone();
             // Applying the rules checks every resource, so do it on another thread to keep handling
             // signals.
