@@ -87,6 +87,18 @@ fn wait_fails_if_the_server_behind_an_agent_refuses_the_caller() {
 }
 
 #[test]
+fn queries_say_that_the_server_behind_an_agent_refuses_the_caller() {
+    let pki = pki();
+    let (_daemon, agent) = daemon_and_agent(&pki);
+    for command in ["why", "show"] {
+        let output = agent.run(&[command, "x"]);
+        let text = stdout(&output) + &stderr(&output);
+        assert!(text.contains("refuses this connection"), "{text}");
+        assert!(!text.contains("not responding"), "{text}");
+    }
+}
+
+#[test]
 fn watch_reloads_its_tls_files() {
     let pki = pki();
     let (daemon, agent) = daemon_and_agent(&pki);

@@ -8,7 +8,7 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{MembersView, NodeRole, NodeState};
 use rm_core::view::{Member, View};
 
-use super::{Servers, Upstream, epoch};
+use super::{Servers, Upstream, describe_unreached, epoch};
 use crate::io::exit::Failure;
 use crate::io::output::{duration, escape_text};
 use crate::remote::contact;
@@ -41,8 +41,9 @@ impl Servers {
             Upstream::Unasked(addresses) => Some(format!(
                 "this server is a relay: ask {addresses} about holders on other nodes"
             )),
-            Upstream::Unreached { addresses, .. } => Some(format!(
-                "{addresses}, from which this relay borrows, is not responding"
+            Upstream::Unreached { addresses, failure } => Some(format!(
+                "{addresses}, from which this relay borrows, {}",
+                describe_unreached(failure)
             )),
         });
 
