@@ -1,5 +1,6 @@
 //! Small types that the whole crate shares: identifiers, times, errors and synchronization.
 
+pub(crate) mod counters;
 pub mod error;
 pub mod id;
 pub mod number;

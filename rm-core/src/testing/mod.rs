@@ -42,6 +42,7 @@ use std::any::Any;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
+use crate::counters::{Counter, VISITS, WORK};
 use crate::id::{Class, Incarnation, Note, Order, ResourceKey, Stamp};
 
 /// Returns the seed for randomized tests: the value of the `RM_SEED` environment variable if it is
@@ -86,13 +87,19 @@ pub fn panic_text(panic: &(dyn Any + Send)) -> &str {
 /// Tests use the number of accessed resources to bound the work that a `Domain` does for one input.
 /// An input that concerns one session or one resource must not access all resources.
 pub fn visits(f: impl FnOnce()) -> usize {
-    crate::runtime::visits_during(f)
+    increase_of(&VISITS, f)
 }
 
 /// Returns the number of requests and debtors that owners examine on this thread while `f` runs.
 #[doc(hidden)]
 pub fn work(f: impl FnOnce()) -> usize {
-    crate::owner::work_during(f)
+    increase_of(&WORK, f)
+}
+
+fn increase_of(counter: &'static Counter, during: impl FnOnce()) -> usize {
+    let before = counter.get();
+    during();
+    counter.get() - before
 }
 
 /// Returns the key of the resource used in explorations and simulations. A type under test must

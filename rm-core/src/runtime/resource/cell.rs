@@ -22,6 +22,7 @@ use core::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use super::{EndingHold, Resource, ResourceState};
+use crate::counters::{self, VISITS};
 use crate::id::{PeerId, Token};
 use crate::owner::{CompactHold, CompactOwner, level_in};
 use crate::policy::Policy;
@@ -32,7 +33,6 @@ use crate::runtime::resource::debtor_index::DebtorRelation;
 use crate::runtime::resource::slots::{SlotState, Slots};
 use crate::runtime::routing::routes::CreditorLink;
 use crate::runtime::stats::totals::Totals;
-use crate::runtime::stats::visits;
 use crate::sync::{MutexGuard, Ordering};
 
 /// The contents of a resource's mutex: its ledger in full or compact form.
@@ -95,7 +95,7 @@ impl<T: ResourceType> Resource<T> {
     /// Locks the resource and expands its state if it is compact, without closing the fast path.
     #[inline(always)]
     pub(super) fn lock_expanded(&self) -> LockedLedger<'_, T> {
-        visits::count(1);
+        counters::count(&VISITS, 1);
 
         let mut ledger = self.inner.lock();
         if let ResourceCell::Compact(compact) = &*ledger {
@@ -181,7 +181,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Calls `read` on the resource's state if that state is compact, without expanding it.
     pub(super) fn read_compact<R>(&self, read: impl FnOnce(&CompactCell<T>) -> R) -> Option<R> {
-        visits::count(1);
+        counters::count(&VISITS, 1);
         match &*self.inner.lock() {
             ResourceCell::Full(_) => None,
             ResourceCell::Compact(compact) => Some(read(compact)),
@@ -196,7 +196,7 @@ impl<T: ResourceType> Resource<T> {
     /// Returns `true` if the resource is still recovering its loans after a change of root. This
     /// does not expand a compacted resource.
     pub(in crate::runtime) fn is_recovering(&self) -> bool {
-        visits::count(1);
+        counters::count(&VISITS, 1);
         match &*self.inner.lock() {
             ResourceCell::Full(inner) => inner.owner.is_recovering(),
             ResourceCell::Compact(compact) => compact.owner().is_recovering(),
@@ -210,7 +210,7 @@ impl<T: ResourceType> Resource<T> {
         round: &mut Round,
         is_free: bool,
     ) -> Option<EvictionVerdict<T::Credit>> {
-        visits::count(1);
+        counters::count(&VISITS, 1);
         let ResourceCell::Compact(CompactCell { ledger, hold, .. }) = &mut *self.inner.lock()
         else {
             return None;
@@ -252,7 +252,7 @@ impl<T: ResourceType> Resource<T> {
         token: Token,
         ending_hold: &mut Option<EndingHold>,
     ) -> Option<LockedLedger<'_, T>> {
-        visits::count(1);
+        counters::count(&VISITS, 1);
         let mut cell = self.inner.lock();
         let ResourceCell::Compact(compact) = &mut *cell else {
             return Some(self.close_fast_path(LockedLedger(cell)));
@@ -279,7 +279,7 @@ impl<T: ResourceType> Resource<T> {
     /// Returns `true` if the debtor uses the resource or is waiting for it, as selected by
     /// `relation`. This neither expands a compacted resource nor counts as a use.
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, relation: DebtorRelation) -> bool {
-        visits::count(1);
+        counters::count(&VISITS, 1);
         match (&*self.inner.lock(), relation) {
             (ResourceCell::Full(inner), DebtorRelation::Known) => {
                 inner.owner.is_concerned_with(debtor)

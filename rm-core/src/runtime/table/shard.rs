@@ -17,6 +17,7 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 
+use crate::counters::{self, VISITS};
 use crate::credit::Credit;
 use crate::handover::pseudo_debtors::is_pseudo_debtor;
 use crate::id::{LoanId, PeerId, ResourceKey};
@@ -26,7 +27,6 @@ use crate::runtime::resource::Resource;
 use crate::runtime::resource::compact::CompactLedger;
 use crate::runtime::resource::debtor_index::{DebtorIndex, DebtorRelation, NameHash};
 use crate::runtime::stats::totals::Totals;
-use crate::runtime::stats::visits;
 
 /// A shard shrinks when its capacity is at least this multiple of its length.
 const SHRINK_RATIO: usize = 16;
@@ -336,7 +336,7 @@ impl<T: ResourceType> Shard<T> {
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = &ShardEntry<T>> {
-        visits::count(self.entries.len());
+        counters::count(&VISITS, self.entries.len());
         self.entries.iter()
     }
 
@@ -345,7 +345,7 @@ impl<T: ResourceType> Shard<T> {
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut ShardEntry<T>> {
-        visits::count(self.entries.len());
+        counters::count(&VISITS, self.entries.len());
         self.entries.iter_mut()
     }
 
@@ -359,7 +359,7 @@ impl<T: ResourceType> Shard<T> {
         &mut self,
         is_selected: impl Fn(&ShardEntry<T>) -> bool,
     ) -> Vec<ShardEntry<T>> {
-        visits::count(self.entries.len());
+        counters::count(&VISITS, self.entries.len());
         let selected = self.entries.extract_if(|entry| is_selected(entry));
         selected.collect()
     }
@@ -391,7 +391,7 @@ fn named<T: ResourceType>(
 }
 
 fn is_named<T: ResourceType>(entry: &ShardEntry<T>, name: NameHash) -> bool {
-    visits::count(1);
+    counters::count(&VISITS, 1);
     entry.name() == name
 }
 
