@@ -10,6 +10,9 @@ use crate::cargo::Cargo;
 use crate::report::Report;
 use crate::workspace::Workspace;
 
+/// Maximum number of lines that the summary shows of one failure.
+const EXCERPT_LINES: usize = 12;
+
 /// Runs `cargo nextest run ARGS`, which fails if it selects no test.
 pub(super) fn run(
     workspace: &Workspace,
@@ -39,7 +42,7 @@ pub(super) fn run(
     result.map_err(|reason| format!("{reason}\n{counts}"))
 }
 
-/// Returns the names of the failed tests and a line of counts. Adds skipped tests to `report`.
+/// Returns the failed tests with their messages, and a line of counts. Adds skipped tests to `report`.
 fn count(junit: &str, report: &mut Report) -> String {
     let mut passed = 0;
     let mut skipped = 0;
@@ -48,7 +51,7 @@ fn count(junit: &str, report: &mut Report) -> String {
         let mut lines = case.split(['\n', '>']);
         if case.contains("<failure") || case.contains("<error") {
             let (name, _) = case.split_once('"').unwrap_or_default();
-            failures.push(format!("failed: {name}\n"));
+            failures.push(format!("failed: {name}\n{}", excerpt(case)));
         } else if let Some(reason) = lines.find_map(|line| line.strip_prefix("skipped: ")) {
             report.not_checked(reason);
             skipped += 1;
@@ -58,6 +61,25 @@ fn count(junit: &str, report: &mut Report) -> String {
     }
     let failed = failures.len();
     failures.concat() + &format!("{passed} passed, {failed} failed, {skipped} skipped")
+}
+
+/// Returns the start of a failed test's message, because CI may keep only the summary.
+fn excerpt(case: &str) -> String {
+    let element = case.split_once("<failure").unwrap_or_default().1;
+    let content = element.split_once('>').unwrap_or_default().1;
+    let message = content.split('<').next().unwrap_or_default();
+
+    let lines = message.trim().lines().take(EXCERPT_LINES);
+    let lines = lines.take_while(|line| *line != "stack backtrace:");
+    Vec::from_iter(lines.map(|line| format!("    {line:.400}\n"))).concat()
+}
+
+#[test]
+fn the_summary_has_the_message_of_a_failed_test() {
+    let junit = "<testcase name=\"a\"><failure type=\"test failure\">panicked at a.rs:\nbusy\n\
+                 stack backtrace:\n0: main</failure></testcase>";
+    let counts = count(junit, &mut Report::default());
+    assert!(counts.starts_with("failed: a\n    panicked at a.rs:\n    busy\n0 passed"));
 }
 
 #[test]
