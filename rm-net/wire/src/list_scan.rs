@@ -5,17 +5,19 @@
 //! listed in a static table, so its depth does not depend on the input. A message field that
 //! contains a list may occur only once, because the decoder would merge repeated occurrences.
 
-use std::collections::BTreeSet;
-
 use crate::WireError;
 
 /// A repeated field, or a message field that contains one.
 #[derive(Debug)]
 pub struct Field {
-    name: &'static str,
-    number: u32,
-    max: usize,
-    inside: &'static [Self],
+    /// The name in the schema, as `Message.field`.
+    pub name: &'static str,
+    /// The field number in the schema.
+    pub number: u32,
+    /// Maximum number of occurrences.
+    pub max: usize,
+    /// The nested fields to check.
+    pub inside: &'static [Self],
 }
 
 impl Field {
@@ -126,20 +128,4 @@ fn long_varint(rest: &mut &[u8]) -> Result<u64, WireError> {
         }
     }
     Err(WireError::malformed("a varint has too many bytes"))
-}
-
-/// Returns the name and field number of each repeated field in a table of limits.
-/// Tests compare them with the schema, to find lists that have no limit.
-pub fn counted_lists(table: &[Field]) -> BTreeSet<(String, u32)> {
-    let mut counted = BTreeSet::new();
-    let mut left = vec![table];
-    while let Some(fields) = left.pop() {
-        for field in fields {
-            left.push(field.inside);
-            if field.max > 1 {
-                counted.insert((field.name.to_owned(), field.number));
-            }
-        }
-    }
-    counted
 }

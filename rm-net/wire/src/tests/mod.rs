@@ -22,6 +22,7 @@ use rm_protocol::session::packet::{Body, Hello, Packet, Release, Welcome};
 use super::limits::{
     CREDIT_BYTES_MAX, DURATION_MAX, LEASE_MAX, NAME_BYTES_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX,
 };
+use super::list_scan::Field;
 use super::*;
 
 mod fast_codec;

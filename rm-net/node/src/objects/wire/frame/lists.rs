@@ -63,9 +63,7 @@ mod schema;
 
 #[cfg(test)]
 mod tests {
-    use rm_wire::list_scan::counted_lists;
-
-    use super::schema::declared_lists;
+    use super::schema::{counted_lists, declared_lists};
 
     #[test]
     fn every_list_of_the_object_schema_is_counted() {
