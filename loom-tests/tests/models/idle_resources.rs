@@ -295,7 +295,7 @@ fn idle_loan_is_reclaimed_when_session_ends() {
         Bound::Full,
         || {
             let pair = resting();
-            let down = |pair: &RwPair| Driver::of(pair.root.domain()).on_debtor_down(DEBTOR);
+            let down = |pair: &RwPair| _ = Driver::of(pair.root.domain()).on_debtor_down(DEBTOR);
             let (early, asking) = race(&pair, down, || {
                 let mut asking = pair.root.ask(Write);
                 (asking.poll(), asking)

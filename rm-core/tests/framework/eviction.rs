@@ -91,9 +91,9 @@ fn sweep_reports_whether_anything_was_used_since_the_last_sweep() {
     let mut net = pair(|_| {});
     for _ in 0..2 {
         read(&mut net, "x");
-        assert!(Driver::of(net.domain(1)).sweep_once());
+        assert!(Driver::of(net.domain(1)).sweep());
         sweeps(&mut net);
-        assert!(!Driver::of(net.domain(1)).sweep_once());
+        assert!(!Driver::of(net.domain(1)).sweep());
     }
 }
 

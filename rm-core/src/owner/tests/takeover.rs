@@ -567,14 +567,7 @@ fn new_epoch_advances_tokens_and_loan_ids_of_unchanged_root() {
 
 #[test]
 fn restarted_root_confirms_claims_from_loan_to_unknown_debtors() {
-    let mut owner = Owner::root(
-        settings(Policy::Exact),
-        Units(ALL),
-        EPOCH,
-        0,
-        LoanId::default(),
-    );
-    owner.lend_all_to_unknown(UNKNOWN);
+    let mut owner = activated(Opening::unknown(UNKNOWN, Units(ALL)));
     hear(&mut owner, DEBTOR, claim(3));
     assert_eq!(owner.loan(UNKNOWN), Some(&Units(ALL - 3)));
     owner.on_debtor_down(NOW, UNKNOWN, &mut Fx::new());

@@ -552,13 +552,10 @@ impl Driver<'_> {
     /// Evicts or compacts idle resources. A debtor also returns credit that has been idle for too
     /// long or exceeds the cache limits. Call this about once per second. Each call visits a
     /// bounded number of resources.
-    pub fn sweep(self) {
-        let _ = self.sweep_once();
-    }
-
-    /// Like [`sweep`](Self::sweep), but returns `true` if any credit was used or transferred since
-    /// the last sweep. If not, the caller may delay the next sweep.
-    pub fn sweep_once(self) -> bool {
+    ///
+    /// Returns `true` if any credit was used or transferred since the last sweep. If not, the caller
+    /// may delay the next sweep.
+    pub fn sweep(self) -> bool {
         // A first use during the sweep must still cancel the delay.
         let reuse = &self.context().reuse;
         reuse.allow_slow_sweeps();

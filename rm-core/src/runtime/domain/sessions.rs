@@ -171,13 +171,9 @@ impl Driver<'_> {
 
     /// Reclaims the loans of a debtor whose session and lease have ended. Visits only the resources
     /// that the debtor used.
-    pub fn on_debtor_down(self, peer: PeerId) {
-        self.take_back(peer);
-    }
-
-    /// Reclaims the loans of a debtor whose session and lease have ended. Returns the number of
-    /// resources that the debtor used.
-    pub fn take_back(self, peer: PeerId) -> usize {
+    ///
+    /// Returns the number of resources that the debtor used.
+    pub fn on_debtor_down(self, peer: PeerId) -> usize {
         self.context().unresponsive.remove(peer);
         self.context().announced_capitals.remove(peer);
 

@@ -50,6 +50,7 @@ use crate::handover::history::{MissingLedger, RootStatus};
 use crate::id::TypeId;
 use crate::id::{LoanId, PeerId, ResourceKey};
 use crate::item::Item;
+use crate::ledger::Opening;
 use crate::message::Message;
 use crate::owner::Owner;
 use crate::owner::effect::Effects;
@@ -271,12 +272,14 @@ impl<T: ResourceType> Table<T> {
         owner.set_policy(self.policy(key));
 
         let Some(term) = self.context.term() else {
-            if is_doubtful {
-                owner.doubt_value();
-            }
             if grace {
                 // Debtors of the previous process may still be using the credit.
-                owner.lend_all_to_unknown(UNKNOWN);
+                let opening = Opening::unknown(UNKNOWN, self.capital(key));
+                owner.gather(epoch);
+                owner.activate(now(), epoch, opening, &mut Effects::new());
+            }
+            if is_doubtful {
+                owner.doubt_value();
             }
             return owner;
         };

@@ -52,7 +52,7 @@ impl Reclaimed {
             });
             locks.push((key, limit.expect("the claim is confirmed")));
         }
-        Driver::of(cluster.domain(1)).take_back(session.peer);
+        Driver::of(cluster.domain(1)).on_debtor_down(session.peer);
         Self { cluster, locks }
     }
 

@@ -92,7 +92,7 @@ impl Service {
                 *sweep_at = now.after(pause).min(*sweep_at);
             }
             if now >= *sweep_at {
-                let is_busy = Driver::of(&domain).sweep_once();
+                let is_busy = Driver::of(&domain).sweep();
                 periodic_maintenance();
                 pause = if is_busy { SWEEP } else { 2 * pause }.min(pause_max);
                 *sweep_at = now.after(pause);
