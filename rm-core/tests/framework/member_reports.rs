@@ -23,6 +23,7 @@ mod inherited_waits;
 mod other_types;
 mod relay;
 mod renewals;
+mod stranded;
 mod summaries;
 mod view_sequences;
 

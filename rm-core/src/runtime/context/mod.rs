@@ -50,7 +50,7 @@ use crate::id::{Class, Note, Order, PeerId, ResourceKey, Stamp, TypeId};
 use crate::item::Item;
 use crate::message::{BLOCKERS_MAX, Blocker, BlockerKind, Blockers, Message, Refusal, Unclaimed};
 use crate::owner::Settings;
-use crate::owner::effect::{Borrower, Effects, StrandedDebtor};
+use crate::owner::effect::{Borrower, Effects};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::runtime::own_list::OwnList;
@@ -286,25 +286,21 @@ impl DomainContext {
         }
     }
 
-    /// Tells the host which debtors have credit that this relay has lost.
+    /// Returns the debtors that have credit which this relay has lost, and whose sessions must end.
     #[inline]
-    pub(super) fn report_stranded<T: ResourceType>(&self, fx: &mut Effects<T>) {
+    pub(super) fn take_stranded<T: ResourceType>(&self, fx: &mut Effects<T>) -> Vec<PeerId> {
+        let mut debtors = Vec::new();
         while let Some(stranded) = fx.next_stranded() {
-            self.strand(stranded, fx);
-        }
-    }
-
-    /// Stops one debtor from relying on credit that this relay has lost.
-    #[cold]
-    fn strand<T: ResourceType>(&self, stranded: StrandedDebtor, fx: &mut Effects<T>) {
-        match stranded.expired_loan {
-            // No caller of a proxy relies on an expired loan, so the proxy keeps its other loans.
-            Some(loan) if self.host.is_proxy(stranded.debtor) => {
-                let reason = LostReason::EXPIRED_RELAY.into();
-                fx.send(stranded.debtor, Message::Revoke { loan, reason });
+            match stranded.expired_loan {
+                // No caller of a proxy relies on an expired loan, so it keeps its other loans.
+                Some(loan) if self.host.is_proxy(stranded.debtor) => {
+                    let reason = LostReason::EXPIRED_RELAY.into();
+                    fx.send(stranded.debtor, Message::Revoke { loan, reason });
+                }
+                Some(_) | None => debtors.push(stranded.debtor),
             }
-            Some(_) | None => self.host.on_debtor_stranded(stranded.debtor),
         }
+        debtors
     }
 
     /// Updates the counters with the policy decisions, lost holds and credit transfers of one
