@@ -4,11 +4,11 @@ use core::time::Duration;
 
 use rm_core::driver::Driver;
 use rm_core::handover::history::{MissingLedger, RootStatus};
-use rm_core::id::{ResourceKey, TypeId};
+use rm_core::id::{Incarnation, ResourceKey, TypeId};
 use rm_core::ledger::LoanHolder;
 use rm_core::time::Time;
 
-use super::Lender;
+use super::{ClaimWait, Lender};
 
 impl Lender {
     /// Returns `true` if the current view has started a wait for which no borrower list applies.
@@ -17,12 +17,13 @@ impl Lender {
     }
 
     /// Returns how long loans without a known holder remain, in the history or in the ledgers of
-    /// `keys`.
+    /// `keys`. Omits a ledger's loan while a process that may have it has yet to claim.
     pub fn unknown_loans_remaining(
         &self,
         now: Time,
         type_id: TypeId,
         keys: &[ResourceKey],
+        has_claimed: impl Fn(&Incarnation) -> bool,
     ) -> Duration {
         let grace = self.history.grace(now);
         let (Some(domain), Some(_)) = (self.domain.upgrade(), self.pseudo_debtors.next_end())
@@ -30,13 +31,20 @@ impl Lender {
             return grace;
         };
 
+        let is_open = |wait: &&ClaimWait| !wait.borrowers.keys().all(&has_claimed);
+        let awaited = || {
+            self.waits
+                .iter()
+                .filter(is_open)
+                .flat_map(|wait| &wait.debtors)
+        };
         keys.iter()
             .flat_map(|key| Driver::of(&domain).debtors(type_id, key))
+            .filter(|peer| awaited().all(|debtor| debtor != peer))
             .filter_map(|peer| self.pseudo_debtors.find(peer))
             .filter(|debtor| debtor.holder == LoanHolder::Unknown)
-            .fold(grace, |longest, debtor| {
-                longest.max(debtor.until.since(now))
-            })
+            .map(|debtor| debtor.until.since(now))
+            .fold(grace, Duration::max)
     }
 
     /// Returns `true` if the resource would open with a loan to an unknown debtor, or if its ledger

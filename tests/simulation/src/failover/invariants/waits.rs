@@ -33,7 +33,8 @@ impl<T: ResourceType> World<T> {
         }
 
         let is_excused = self.now < self.unlisted_until || lender.lacks_borrower_list(local);
-        let remaining = lender.unknown_loans_remaining(local, T::ID, &self.keys);
+        let has_claimed = |process: &_| lending.has_claimed(*process);
+        let remaining = lender.unknown_loans_remaining(local, T::ID, &self.keys, has_claimed);
         if is_excused && !remaining.is_zero() {
             self.unlisted_until = self.now.after(2 * LEASE);
         }
@@ -43,7 +44,7 @@ impl<T: ResourceType> World<T> {
         }
 
         let mut awaited = lender.awaited(local, Duration::ZERO);
-        if remaining > NEGLIGIBLE && awaited.all(|(process, _)| lending.has_claimed(*process)) {
+        if remaining > NEGLIGIBLE && awaited.all(|(process, _)| has_claimed(process)) {
             let name = process.name.escape_ascii();
             return Err(Fault(format!(
                 "{name} waits {remaining:?} longer, although every borrower has claimed"
