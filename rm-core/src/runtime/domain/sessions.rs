@@ -11,27 +11,16 @@ use crate::runtime::routing::routes::CreditorLink;
 use crate::runtime::settings::Role;
 
 impl Driver<'_> {
-    /// Counts the requests from `debtor` that are waiting at this node. Visits only the resources
-    /// that the debtor is waiting for.
-    #[must_use]
-    pub fn wants_of(self, debtor: PeerId) -> u64 {
-        self.count_wants(Some(debtor))
-    }
-
-    /// Counts the requests from all debtors that are waiting at this node. Visits every resource.
-    #[must_use]
-    pub fn wants(self) -> u64 {
-        self.count_wants(None)
-    }
-
     /// Returns `true` if any request is waiting at this node. Visits every resource.
     #[must_use]
     pub fn has_waiters(self) -> bool {
         self.tables().values().any(|table| table.has_waiters())
     }
 
-    /// Counts the waiting requests of `debtor`, or of all debtors if it is `None`.
-    fn count_wants(self, debtor: Option<PeerId>) -> u64 {
+    /// Counts the waiting requests of `debtor`, and visits only the resources that it waits for. With
+    /// `None`, counts those of all debtors and visits every resource.
+    #[must_use]
+    pub fn count_wants(self, debtor: Option<PeerId>) -> u64 {
         let tables = self.own_tables();
         tables.map(|table| table.count_wants(debtor)).sum()
     }

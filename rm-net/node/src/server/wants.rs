@@ -37,11 +37,9 @@ impl Server {
 
         // Count the want against both quotas even if one is full, because a denial decrements both.
         let limit = if borrows { SESSION_WANTS_MAX } else { 0 };
-        let fits_session =
-            self.take_quota(&peer.wants, limit, || Driver::of(domain).wants_of(peer.id));
-        let fits_node = self.take_quota(&self.context.wants, self.wants_max, || {
-            Driver::of(domain).wants()
-        });
+        let count = |debtor| Driver::of(domain).count_wants(debtor);
+        let fits_session = self.take_quota(&peer.wants, limit, || count(Some(peer.id)));
+        let fits_node = self.take_quota(&self.context.wants, self.wants_max, || count(None));
 
         if borrows && !fits_session {
             Driver::of(domain).warn_of_limit(peer.id, "waiting requests of one session", limit);

@@ -47,14 +47,12 @@ impl Lender {
     pub fn on_revoking(&mut self, now: Time, type_id: TypeId, key: &ResourceKey, lent: &Lent) {
         let lease = self.view().map(|view| self.claimed_lease(view.lease()));
         let lease_end = now.after(LeaseTerms::wait(lease.unwrap_or_default()));
-        let mut last_end = now;
         for &(debtor, loan) in &lent.loans {
             let until = self.inherited_until(debtor).unwrap_or(lease_end);
             (self.revocations.0).insert(((type_id, key.clone()), loan), until);
-            last_end = last_end.max(until);
         }
 
-        let remaining = last_end.since(now);
+        let remaining = self.revocations.end().since(now);
         self.history.note_revoked(now, key, remaining);
         if let Some(domain) = self.domain.upgrade() {
             Driver::of(&domain).change_term(|term| term.note_revoked(now, key, remaining));
