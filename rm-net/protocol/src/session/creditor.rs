@@ -420,7 +420,7 @@ impl CreditorSession {
     }
 
     /// Closes this side of the session and notifies the debtor. The session still waits for the
-    /// lease to expire, after which any queued but unsent messages no longer matter.
+    /// lease to expire. Queued messages are sent first only if they include a revocation.
     pub fn bye(&mut self, reason: &str, fx: &mut SessionEffects) {
         let reason = reason.to_owned();
         let is_final = false;
@@ -614,7 +614,12 @@ impl CreditorSession {
     /// Ends all communication. The session then waits for the lease to expire.
     fn end(&mut self, why: EndReason, final_packet: Option<Body>, fx: &mut SessionEffects) {
         if !self.link.is_over() {
-            self.link.end(final_packet);
+            // A holder that missed its revocation would run until its lease expires.
+            let is_revoking = self.lease_limit().is_none() && !self.welcome_due;
+            match final_packet {
+                Some(bye @ Body::Bye { .. }) if is_revoking => self.link.part(bye),
+                other => self.link.end(other),
+            }
             self.answer = None;
             fx.push(SessionEffect::Ended(why));
         }

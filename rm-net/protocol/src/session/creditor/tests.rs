@@ -176,6 +176,19 @@ fn renewal_is_answered_after_a_queued_revocation() {
 }
 
 #[test]
+fn bye_follows_a_queued_revocation() {
+    let mut bench = Bench::renewed();
+    bench.session.push(revoke()).unwrap();
+    bench.session.bye("stranded", &mut bench.fx);
+
+    let bye = Body::Bye {
+        reason: "stranded".to_owned(),
+        is_final: false,
+    };
+    assert_eq!(bench.sent(), [data(0, 1, &[revoke()]), bye]);
+}
+
+#[test]
 fn renewal_is_answered_after_a_revocation_that_the_borrower_list_held() {
     let mut bench = Bench::renewed();
     bench.session.on_revocations_held(1);
