@@ -38,9 +38,7 @@ impl History {
 
     /// Returns how long a debtor may claim a revoked loan of `key`, in real time.
     pub fn revoked_for(&self, now: Time, key: &ResourceKey) -> Duration {
-        let until = self.revoked.get(key);
-        until.map_or(Duration::ZERO, |until| {
-            LeaseTerms::remaining(until.since(now))
-        })
+        let until = self.revoked.get(key).unwrap_or(&now);
+        LeaseTerms::remaining(until.since(now))
     }
 }

@@ -26,8 +26,7 @@ impl Lender {
         has_claimed: impl Fn(&Incarnation) -> bool,
     ) -> Duration {
         let grace = self.history.grace(now);
-        let (Some(domain), Some(_)) = (self.domain.upgrade(), self.pseudo_debtors.next_end())
-        else {
+        let Some(domain) = self.pseudo_debtors.next_end().and(self.domain.upgrade()) else {
             return grace;
         };
 
