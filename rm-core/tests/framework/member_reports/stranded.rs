@@ -71,7 +71,8 @@ fn debtor_gets_the_revocation_of_a_refused_claim_before_its_session_ends() {
     driver.deliver(DEBTOR, want(READ)).expect("a valid want");
 
     connect(1, NEW_ROOT);
-    let Some(Message::Claim(claim)) = host.fake.next_said_to(NEW_ROOT).map(|it| it.message) else {
+    let sent = host.fake.next_said_to(NEW_ROOT).map(|sent| sent.message);
+    let Some(Message::Claim(claim)) = sent else {
         panic!("the relay claims its loan");
     };
     let refusal = item(Message::Unclaimed {
@@ -82,6 +83,6 @@ fn debtor_gets_the_revocation_of_a_refused_claim_before_its_session_ends() {
     driver.deliver(NEW_ROOT, refusal).expect("a valid answer");
 
     assert!(host.has_ended.load(Ordering::Relaxed));
-    let last = host.fake.next_said_to(DEBTOR).map(|it| it.message);
+    let last = host.fake.next_said_to(DEBTOR).map(|sent| sent.message);
     assert!(matches!(last, Some(Message::Revoke { .. })), "{last:?}");
 }
