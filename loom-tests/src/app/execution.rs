@@ -1,12 +1,6 @@
 //! One execution of a model: its tasks and its simulated server.
 //!
-//! **Steps.** Before each step, a task lets the [`Scheduler`] run other tasks. The step itself is
-//! atomic, and its messages are delivered before the next step. Races inside the library are covered
-//! by the library's own models.
-//!
-//! **Stopping.** After a failure, each task runs to its next `.await` and is dropped there.
-//! Unwinding instead could poison the application's mutexes. No `RefCell` is borrowed while
-//! application code runs.
+//! No `RefCell` is borrowed while application code runs.
 
 mod compounds;
 mod cycles;
@@ -18,23 +12,21 @@ mod mutexes;
 mod operations;
 mod origins;
 mod outages;
+mod polling;
 mod round_trip;
 mod spawned;
 mod stalls;
+mod steps;
+mod stopping;
 mod task;
 mod turns;
 mod wakeups;
 
-use core::any::Any;
 use core::cell::{Cell, LazyCell, RefCell};
 use core::fmt;
 use core::hash::Hash;
-use core::mem::ManuallyDrop;
 use core::panic::Location;
-use core::task::{Context, Poll, Waker};
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -42,8 +34,6 @@ use std::sync::atomic::Ordering;
 use rm_core::driver::Driver;
 use rm_core::id::TypeId;
 use rm_core::monitor;
-use rm_core::testing::panic_text;
-use rm_core::testing::quiet::take_panic_site;
 use rm_core::testing::trial::{Deployment, Trial};
 use rm_node::Client;
 use rm_node::internal::client_in_model;
@@ -59,16 +49,18 @@ use self::round_trip::Traffic;
 pub(super) use self::round_trip::{Leg, SentUpdate, Transit};
 use self::spawned::SpawnedTasks;
 pub(super) use self::stalls::Activity;
+pub(super) use self::stopping::Stop;
+use self::stopping::Stopped;
 use self::task::Cancellation;
 pub(super) use self::task::{Lifetime, ModelTask, Pause, TaskFuture, TaskPhase, TaskStatus};
 use self::turns::{Turn, TurnState};
 use super::blind_spot::BlindSpot;
 use super::choice::Chooser;
-use super::clock::{Clock, WakeFlag};
+use super::clock::Clock;
 use super::contention::{Contention, LockUsers};
 use super::ids::{NodeId, TaskId};
 use super::isolation::Attempt;
-use super::trace::{CallSite, Site, StepTrace};
+use super::trace::{CallSite, StepTrace};
 use super::waits::Waits;
 use super::watchdog::Counters;
 use super::{Model, RegisterType, World};
@@ -78,9 +70,6 @@ pub const TASKS_MAX: usize = 200;
 
 /// Maximum number of steps in one execution. Exceeding it indicates an endless loop.
 pub const STEPS_MAX: usize = 120_000;
-
-/// Maximum number of steps that a stopped execution takes before its tasks are unwound.
-const STOPPING_STEPS_MAX: usize = 1_000;
 
 /// The stack size of a task, in machine words. It equals that of a test's thread.
 pub(super) const STACK_WORDS: usize = 1 << 18;
@@ -174,31 +163,6 @@ pub(super) struct Execution {
     /// How often time has passed only for the sake of spawned tasks.
     final_waits: Cell<usize>,
     stopped: RefCell<Option<Stopped>>,
-}
-
-/// Why and when an execution has stopped.
-struct Stopped {
-    reason: Stop,
-    /// The number of steps that the execution had taken.
-    at_step: usize,
-}
-
-/// The reason for which an execution stops.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Stop {
-    /// All foreground tasks have ended.
-    Finished,
-    Failed(String),
-    /// A fault had no effect, so the search has already seen the rest of the execution.
-    Redundant,
-    /// The scenario uses a type of loom, which works only within a loom model.
-    NeedsLoom,
-    /// The scenario uses another built-in type, which later executions have.
-    NeedsType,
-    /// The scenario exceeds the limits of loom, for this reason.
-    ExceedsLoom(&'static str),
-    /// A task blocks on a type of loom while the tasks are not loom threads.
-    BlocksInLoom,
 }
 
 impl Execution {
@@ -398,219 +362,6 @@ impl Execution {
         self.stop(Stop::Finished);
     }
 
-    /// Withdraws a successful stop, because only the first stop counts and a failure may follow.
-    /// Returns `true` if the execution had finished.
-    fn reopen_if_finished(&self) -> bool {
-        let mut stopped = self.stopped.borrow_mut();
-        let finished = stopped.take_if(|stopped| stopped.reason == Stop::Finished);
-        finished.is_some()
-    }
-
-    /// Polls a task until it ends, and then drops its future.
-    pub(super) fn run_task(&self, task: TaskId) {
-        let name = self.task_name(task);
-        let flag = self.with_task(task, |task| Arc::clone(&task.wake_flag));
-        let future = self.with_task(task, |task| task.future.take());
-
-        // If loom unwinds this function, the future's loom objects can no longer be dropped.
-        let mut future = ManuallyDrop::new(future.expect("a task runs only once"));
-        let waker = Waker::from(Arc::clone(&flag));
-
-        let mut output = None;
-        while !self.must_end(task) {
-            let poll = || future.as_mut().poll(&mut Context::from_waker(&waker));
-            self.begin_poll(task);
-            let outcome = self.catch(&name, poll);
-            let is_control = self.is_control_yield();
-            self.end_poll(task);
-
-            match outcome {
-                Some(Poll::Pending) if is_control => {}
-                Some(Poll::Pending) if !self.must_end(task) => self.wait(task, &flag),
-                Some(Poll::Ready(result)) => {
-                    output = Some(result);
-                    break;
-                }
-                Some(Poll::Pending) | None => break,
-            }
-        }
-
-        // Destructors can take steps, and other tasks must be able to wait for their guards.
-        self.with_task(task, |task| task.phase = TaskPhase::Ending);
-        if let Some(result) = output {
-            self.catch(&name, || self.on_return(task, result));
-        }
-
-        let drop_future = AssertUnwindSafe(|| drop(ManuallyDrop::into_inner(future)));
-        if let Err(panic) = catch_unwind(drop_future)
-            && !self.has_crashed(task)
-        {
-            // A background task is dropped after the other tasks have finished, and its panic must
-            // still fail the execution. The payload `()` comes from `step` and is no failure.
-            if !panic.is::<()>() {
-                self.reopen_if_finished();
-            }
-            self.on_panic(&name, &*panic);
-        }
-
-        self.with_task(task, |task| task.status = TaskStatus::Done);
-        self.setup.counters.last_steps().remove(task);
-    }
-
-    fn must_end(&self, task: TaskId) -> bool {
-        self.has_stopped()
-            || self.with_task(task, |task| task.cancellation == Cancellation::Requested)
-    }
-
-    fn on_return(&self, task: TaskId, result: Result<(), Box<dyn Error>>) {
-        let result = result.map_err(|error| error.to_string());
-        if let Err(error) = &result {
-            self.record("error", format!("returns an error: {error}"), None);
-        }
-
-        if !self.has_stopped() {
-            self.with_task(task, |task| task.result = Some(result));
-        }
-    }
-
-    /// Suspends a pending task until it is woken.
-    fn wait(&self, task: TaskId, flag: &Arc<WakeFlag>) {
-        let has_yielded = flag.is_set();
-        self.wait_for_blocking_closures();
-        self.deliver_messages();
-        if flag.is_set() && !has_yielded {
-            // The server answered immediately, which belongs to the step of the request.
-            return;
-        }
-
-        self.trace_waits(task);
-        if !has_yielded && !self.awaits_lock(task) && self.local.preempted.get().is_none() {
-            self.trace_event(task, "waits for a wakeup".into());
-        }
-
-        let (status, turn) = match self.with_task(task, |task| task.turn.state) {
-            TurnState::Requested => (TaskStatus::Ready(Pause::Open), TurnState::Granted),
-            TurnState::Unwanted | TurnState::Granted => (TaskStatus::Blocked, TurnState::Unwanted),
-        };
-        if !self.pause_in_transit(task, flag) {
-            let openness = self.with_task(task, |task| task.turn.openness);
-            self.pause_with(task, openness, || self.suspend(task, status));
-        }
-        self.with_task(task, |task| task.turn.set(turn));
-    }
-
-    /// Adds the requests for which `task` has begun to wait to the trace.
-    fn trace_waits(&self, task: TaskId) {
-        for lock in self.waits.borrow_mut().newly_awaited_by(task) {
-            if !self.has_stopped() {
-                self.trace
-                    .borrow_mut()
-                    .outcome(self.task_name(task), &lock, "waits");
-            }
-        }
-    }
-
-    /// Lets other tasks run before the current task's next step.
-    pub(super) fn step(&self, pause: Pause) {
-        let Some(task) = self.current_task() else {
-            return;
-        };
-
-        let stopped_at = self
-            .stopped
-            .borrow()
-            .as_ref()
-            .map(|stopped| stopped.at_step);
-        match stopped_at {
-            None if self.can_suspend(task, pause) => self.suspend(task, TaskStatus::Ready(pause)),
-            None => {
-                self.scheduler.synchronize();
-                self.count_step_of(task);
-            }
-            Some(steps) if self.steps.get() < steps + STOPPING_STEPS_MAX => self.count_step(),
-            Some(_) => {
-                // The task reaches no `.await`, so only unwinding ends it. The next task gets the
-                // same number of steps.
-                self.steps.set(self.steps.get() - STOPPING_STEPS_MAX);
-                resume_unwind(Box::new(()));
-            }
-        }
-    }
-
-    /// Returns `true` if `task` can be suspended within its poll.
-    fn can_suspend(&self, task: TaskId, pause: Pause) -> bool {
-        // Tokio would poll the spawned tasks of all nodes during the pause.
-        let would_run_neighbors = pause == Pause::Exclusive && self.clock.alive_tasks() > 0;
-        !self.is_spawned(task) && !would_run_neighbors
-    }
-
-    /// Lets other tasks run after a step, if the current task's node has any. Those tasks may share
-    /// memory with the current task, whose accesses the model cannot see.
-    ///
-    /// While a spawned task exists, this also replaces the pause before a guard is checked or
-    /// dropped.
-    pub(super) fn step_within_node(&self, pause: Pause) {
-        let Some(task) = self.current_task() else {
-            return;
-        };
-
-        if self.may_share_memory(task) && !self.has_stopped() && self.can_suspend(task, pause) {
-            self.with_task(task, |task| task.status = TaskStatus::Ready(pause));
-            self.switch(task);
-        }
-    }
-
-    /// Returns `true` if another task may run on the node of `task`.
-    fn may_share_memory(&self, task: TaskId) -> bool {
-        self.has_neighbor(task) || self.clock.alive_tasks() > 0
-    }
-
-    fn has_neighbor(&self, task: TaskId) -> bool {
-        let node = self.with_task(task, |task| task.node);
-        self.count(|other| other.node == node && !other.has_ended()) > 1
-    }
-
-    fn suspend(&self, task: TaskId, status: TaskStatus) {
-        self.count_step_of(task);
-        self.with_task(task, |task| {
-            task.status = status;
-            task.traffic.is_rested = false;
-        });
-
-        self.switch(task);
-
-        // A waker can help this task during the delivery of a message.
-        if let Ok(deployment) = self.deployment.try_borrow() {
-            deployment.tick();
-        }
-    }
-
-    fn count_step(&self) {
-        self.steps.update(|steps| steps + 1);
-        self.setup.counters.steps.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Delivers all messages, and unblocks the tasks that were woken.
-    pub(super) fn settle(&self) {
-        self.deliver_messages();
-        self.run_spawned_tasks();
-        self.check_woken_holders();
-        self.wake_contenders();
-
-        let has_stopped = self.has_stopped();
-        for task in self.tasks.borrow_mut().iter_mut() {
-            let is_woken = task.wake_flag.is_set() || has_stopped;
-            task.status = match task.status {
-                _ if task.lifetime == Lifetime::Spawned || !is_woken => continue,
-                TaskStatus::Blocked => TaskStatus::Ready(Pause::Open),
-                TaskStatus::Slow(pause) if has_stopped || pause == Pause::Interruptible => {
-                    TaskStatus::Ready(pause)
-                }
-                status => status,
-            };
-        }
-    }
-
     /// Returns `true` if a task that must end has not ended yet.
     fn has_foreground_task(&self) -> bool {
         self.count(|task| task.lifetime == Lifetime::Foreground && !task.has_ended()) > 0
@@ -685,61 +436,6 @@ impl Execution {
         {
             let name = self.with_task(task, |task| Rc::clone(&task.name));
             write(&mut self.trace.borrow_mut(), name);
-        }
-    }
-
-    /// Runs application code, and records its panic as the failure.
-    fn catch<R>(&self, actor: &str, code: impl FnOnce() -> R) -> Option<R> {
-        let outcome = catch_unwind(AssertUnwindSafe(code));
-        outcome.map_err(|panic| self.on_panic(actor, &*panic)).ok()
-    }
-
-    fn on_panic(&self, actor: &str, panic: &(dyn Any + Send)) {
-        let text = panic_text(panic);
-        if let Some(stop) = super::loom_threads::stop_for_panic(text) {
-            return self.stop(stop);
-        }
-        self.excuse_borrow_panic(text);
-        if self.has_stopped() {
-            return;
-        }
-
-        if let Some(site) = take_panic_site() {
-            // The scenario and the final check are not tasks, so they appear under `*`.
-            let (actor, action) = match actor.strip_prefix("the ") {
-                Some(_) => ("*", format!("{actor} panics")),
-                None => (actor, "panics".into()),
-            };
-            (self.trace.borrow_mut()).push(actor.into(), action, Site::Panic(site));
-        }
-
-        self.fail(if text.contains("IO is disabled") {
-            format!("{actor} uses a socket of tokio; replace the connection with `Shared` data")
-        } else {
-            format!("{actor} panicked: {text}")
-        });
-    }
-
-    fn fail(&self, message: String) {
-        self.stop(Stop::Failed(message));
-    }
-
-    /// Stops the execution, unless it has stopped already.
-    pub(super) fn stop(&self, reason: Stop) {
-        let at_step = self.steps.get();
-        let mut stopped = self.stopped.borrow_mut();
-        stopped.get_or_insert(Stopped { reason, at_step });
-    }
-
-    pub(super) fn has_stopped(&self) -> bool {
-        self.stopped.borrow().is_some()
-    }
-
-    /// Returns the reason for which the execution has stopped.
-    pub(super) fn outcome(&self) -> Stop {
-        match &*self.stopped.borrow() {
-            Some(stopped) => stopped.reason.clone(),
-            None => Stop::Finished,
         }
     }
 }
