@@ -1,9 +1,11 @@
 //! Tests of the queries while a server restarts or waits for its earlier clients.
 
+use std::mem;
+
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, objects, rmctl};
 use rm_test_support::process::{Running, code, stderr, stdout};
-use rm_test_support::proxy::Proxy;
+use rm_test_support::proxy::{Cable, Proxy};
 use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
@@ -93,6 +95,42 @@ fn release_now_names_the_ancestors_that_a_dead_holder_still_blocks() {
     }
     let next = daemon.run(&["lock", "-w30", "--type=path", "srv/acme/db", "--", "true"]);
     assert_eq!(code(&next), Some(0), "{advice}{next:?}");
+}
+
+#[test]
+fn holders_behind_a_disconnected_agent_stop_when_it_learns_of_a_forced_release() {
+    let mut server = Daemon::start();
+    let runtime = Runtime::new().expect("a runtime");
+    let proxy = runtime.block_on(Proxy::to(&server.address));
+    let direct = mem::replace(&mut server.address, proxy.endpoint.clone());
+    let agent = Agent::of(&server);
+    server.address = direct;
+
+    // The revocations race with the end of each holder's session, so one holder proves little.
+    let names = (0..8).map(|number| number.to_string()).collect::<Vec<_>>();
+    let hold = |name: &String| {
+        let command = ["lock", name, "--", "sh", "-c", "echo held; read line"];
+        let holder = Running::start(agent.rmctl(&command));
+        holder.lines.find("held").expect("granted");
+        holder
+    };
+    let holders = names.iter().map(hold).collect::<Vec<_>>();
+
+    proxy.set(Cable::Cut);
+    for name in &names {
+        let output = server.run(&["release", "--force", "--now", "--reason=r", name]);
+        assert_eq!(code(&output), Some(0), "{output:?}");
+    }
+    server.signal(Signal::TERM);
+    server.child.wait().expect("a child");
+    server.kill_and_start_again();
+    proxy.lead_to(&server.address);
+    proxy.set(Cable::Good);
+
+    // The leases outlast the test, so only a revocation can stop a holder.
+    for mut holder in holders {
+        assert_eq!(holder.end().code(), Some(113));
+    }
 }
 
 mod stress {
