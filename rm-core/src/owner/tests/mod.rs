@@ -10,6 +10,7 @@ mod group;
 mod handover;
 mod notice;
 mod one_owner;
+mod outage;
 mod reports;
 mod revoke;
 mod shutdown;

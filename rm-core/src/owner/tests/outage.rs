@@ -1,0 +1,68 @@
+//! Tests of `try` requests that fail behind an older request while the creditor's session changes.
+
+use core::time::Duration;
+use std::sync::Arc;
+
+use super::units::*;
+use crate::error::{Denied, LostReason};
+use crate::id::{LoanId, PeerId};
+use crate::owner::effect::Effect;
+use crate::owner::{Owner, Settings};
+use crate::policy::Policy;
+
+const DEBTOR: PeerId = PeerId(1);
+
+/// Creates a debtor without a session, at which request 1 waits for all credit.
+fn disconnected_debtor() -> UnitsOwner {
+    let settings = Settings::default().with_answer_limit(Duration::from_millis(500));
+    let mut leaf: UnitsOwner = Owner::debtor(Arc::new(settings), Units(ALL), 0, LoanId::default());
+    leaf.acquire(NOW, request(1, ALL), &mut Fx::new());
+    leaf
+}
+
+/// Connects `leaf` to a new root, and delivers all messages. Returns the debtor's local grants.
+fn connect(leaf: &mut UnitsOwner) -> Vec<u32> {
+    let mut up = Fx::new();
+    leaf.on_creditor_up(NOW, CREDITOR, 0, &mut up);
+    let (_, _, granted) = run((&mut root(Policy::Exact), DEBTOR), leaf, up, Fx::new());
+    granted
+}
+
+#[test]
+fn tries_wait_for_the_first_session() {
+    for count in [1, 200] {
+        let (mut leaf, mut fx) = (disconnected_debtor(), Fx::new());
+        for index in 0..count {
+            leaf.acquire(NOW, tried(2 + index, ALL), &mut fx);
+        }
+        assert_eq!(fx.as_slice(), []);
+
+        assert_eq!(connect(&mut leaf), [1]);
+        assert_eq!(leaf.waiting().len(), 0);
+    }
+}
+
+#[test]
+fn try_without_a_session_ends_at_its_time_limit() {
+    let (mut leaf, mut fx) = (disconnected_debtor(), Fx::new());
+    leaf.acquire(NOW, tried(2, ALL), &mut Fx::new());
+
+    let limit = leaf.next_deadline().expect("the try has a time limit");
+    leaf.on_deadline(limit, &mut fx);
+    let is_denial = |effect: &Effect<_>| match effect {
+        Effect::Deny { token, why } => token.index == 2 && matches!(why, Denied::Busy { .. }),
+        _ => false,
+    };
+    assert!(fx.as_slice().iter().any(is_denial), "{fx:?}");
+}
+
+#[test]
+fn inquiry_is_repeated_in_the_next_session() {
+    let mut leaf = disconnected_debtor();
+    leaf.on_creditor_up(NOW, CREDITOR, 0, &mut Fx::new());
+    leaf.acquire(NOW, tried(2, ALL), &mut Fx::new());
+    leaf.on_creditor_down(NOW, LostReason::SessionEnded, &mut Fx::new());
+
+    assert_eq!(connect(&mut leaf), [1]);
+    assert_eq!(leaf.waiting().len(), 0);
+}
