@@ -81,6 +81,8 @@ pub enum Extra {
     LateClaims,
     /// Members often start as release 0.1.6, which passes no awaited processes on.
     MixedReleases,
+    /// A failed request asks the creditor what has blocked it, and debtors report their holders.
+    Inquiries,
 }
 
 /// The release that a simulated process runs.
