@@ -447,7 +447,8 @@ fn set_switch(name: &'static str, is_on: bool) {
 
 #[cfg(test)]
 mod tests {
-    use rm_core::inspect::{CoordinatorView, DataDirView};
+    use rm_core::inspect::{Answer, CoordinatorView, DataDirView, Query};
+    use rm_node::Node;
 
     use super::*;
 
@@ -462,11 +463,21 @@ mod tests {
         }
     }
 
+    /// Returns the counters in the status of a new server.
+    #[tokio::main(flavor = "current_thread")]
+    async fn initial_counters() -> Vec<(String, u64)> {
+        let server = Node::builder().listen("127.0.0.1:0").start().await.unwrap();
+        let Answer::Status(status) = server.inspect(Query::Status).await else {
+            panic!("expected a status");
+        };
+        status.counters
+    }
+
     fn inspect() -> MetricsInput {
         let status = StatusView {
             software: "1.2.3".into(),
             uptime: Duration::from_millis(1_500),
-            counters: rm_node::internal::initial_counters(),
+            counters: initial_counters(),
             ..StatusView::default()
         };
         MetricsInput {

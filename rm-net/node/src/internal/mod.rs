@@ -3,11 +3,6 @@
 //! `rm-net` does not re-export this module, and any release may change it. If other programs could
 //! use an item, add it to the public API instead.
 
-use rm_core::runtime::Totals;
-
-use crate::context::operator_state::OperatorState;
-use crate::server::totals_by_name;
-
 #[cfg(feature = "dlm")]
 pub mod any_lock;
 mod client;
@@ -62,15 +57,6 @@ pub use crate::sys::unix::{
 };
 pub use crate::transport::discovery::discover_endpoints;
 pub use crate::transport::stagger::first_success;
-
-/// Returns the counters in a newly started server's status report. Tests check that each counter
-/// has a metric.
-#[must_use]
-pub fn initial_counters() -> Vec<(String, u64)> {
-    let mut counters = totals_by_name(&Totals::default());
-    counters.extend(OperatorState::default().counters());
-    counters
-}
 
 /// Returns `true` if the refusal is temporary, so that a retry may succeed.
 #[must_use]
