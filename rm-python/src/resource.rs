@@ -139,7 +139,8 @@ impl NamedResource {
                 })
             }
             RequestedAccess::Mode(mode @ AnyMode::Units(_)) => {
-                GrantedAccess::Other(mode.acquire(domain, &self.name, label, timeout).await?)
+                let request = mode.acquire(domain, &self.name, label, timeout, Duration::ZERO);
+                GrantedAccess::Other(request.await?)
             }
             RequestedAccess::Units { units, total } => {
                 let semaphore = Semaphore::new(domain, self.name.as_bytes(), total);

@@ -39,7 +39,7 @@ impl GuardsInTurn {
                     .max(wait.min(LAST_CHANCE))
             };
             let guard = lock
-                .acquire(client.domain(), name, label, wait.map(left))
+                .acquire(client.domain(), name, label, wait.map(left), Duration::ZERO)
                 .await;
             let guard = guard.map_err(|why| LockAllError::Lock {
                 name: name.as_bytes().to_vec(),

@@ -304,28 +304,13 @@ impl AnyMode {
         }
     }
 
-    /// Acquires the lock called `name`. A `timeout` of zero makes a try request. Cancel safe.
+    /// Acquires the lock called `name`, in the place of a request that was made `age` ago. A
+    /// `timeout` of zero makes a try request. Cancel safe.
     ///
     /// # Errors
     ///
     /// Fails as the type's own request does.
     pub async fn acquire(
-        self,
-        domain: &Domain,
-        name: &ResourceKey,
-        label: Option<&str>,
-        timeout: Option<Duration>,
-    ) -> Result<Box<dyn AnyGuard>, AcquireError> {
-        self.acquire_backdated(domain, name, label, timeout, Duration::ZERO)
-            .await
-    }
-
-    /// Like [`acquire`](Self::acquire), in the place of a request that was made `age` ago.
-    ///
-    /// # Errors
-    ///
-    /// Fails as the type's own request does.
-    pub async fn acquire_backdated(
         self,
         domain: &Domain,
         name: &ResourceKey,
