@@ -4,7 +4,8 @@ use std::mem;
 
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, objects, rmctl};
-use rm_test_support::process::{Running, code, stderr, stdout};
+use rm_test_support::net::connect;
+use rm_test_support::process::{Running, TIMEOUT, code, stderr, stdout};
 use rm_test_support::proxy::{Cable, Proxy};
 use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
@@ -97,16 +98,36 @@ fn release_now_names_the_ancestors_that_a_dead_holder_still_blocks() {
     assert_eq!(code(&next), Some(0), "{advice}{next:?}");
 }
 
-#[test]
-fn holders_behind_a_disconnected_agent_stop_when_it_learns_of_a_forced_release() {
+/// Starts a server, and an agent that reaches it through a proxy.
+fn agent_behind_proxy(runtime: &Runtime) -> (Daemon, Proxy, Agent) {
     let mut server = Daemon::start();
-    let runtime = Runtime::new().expect("a runtime");
     let proxy = runtime.block_on(Proxy::to(&server.address));
     let direct = mem::replace(&mut server.address, proxy.endpoint.clone());
     let agent = Agent::of(&server);
     server.address = direct;
+    (server, proxy, agent)
+}
 
-    // The revocations race with the end of each holder's session, so one holder proves little.
+/// Releases the locks `names` by force and restarts the server, while `proxy` is cut.
+fn release_unnoticed(server: &mut Daemon, proxy: &Proxy, names: &[String]) {
+    proxy.set(Cable::Cut);
+    for name in names {
+        let output = server.run(&["release", "--force", "--now", "--reason=r", name]);
+        assert_eq!(code(&output), Some(0), "{output:?}");
+    }
+
+    server.signal(Signal::TERM);
+    server.child.wait().expect("a child");
+    server.kill_and_start_again();
+    proxy.lead_to(&server.address);
+    proxy.set(Cable::Good);
+}
+
+#[test]
+fn holders_behind_a_disconnected_agent_stop_when_it_learns_of_a_forced_release() {
+    let runtime = Runtime::new().expect("a runtime");
+    let (mut server, proxy, agent) = agent_behind_proxy(&runtime);
+
     let names = (0..8).map(|number| number.to_string()).collect::<Vec<_>>();
     let hold = |name: &String| {
         let command = ["lock", name, "--", "sh", "-c", "echo held; read line"];
@@ -116,21 +137,31 @@ fn holders_behind_a_disconnected_agent_stop_when_it_learns_of_a_forced_release()
     };
     let holders = names.iter().map(hold).collect::<Vec<_>>();
 
-    proxy.set(Cable::Cut);
-    for name in &names {
-        let output = server.run(&["release", "--force", "--now", "--reason=r", name]);
-        assert_eq!(code(&output), Some(0), "{output:?}");
-    }
-    server.signal(Signal::TERM);
-    server.child.wait().expect("a child");
-    server.kill_and_start_again();
-    proxy.lead_to(&server.address);
-    proxy.set(Cable::Good);
-
     // The leases outlast the test, so only a revocation can stop a holder.
+    release_unnoticed(&mut server, &proxy, &names);
     for mut holder in holders {
         assert_eq!(holder.end().code(), Some(113));
     }
+}
+
+#[test]
+fn missed_forced_release_costs_a_client_of_an_agent_no_other_lock() {
+    let runtime = Runtime::new().expect("a runtime");
+    let (mut server, proxy, agent) = agent_behind_proxy(&runtime);
+    let client = runtime.block_on(connect(&agent.address, "client"));
+    let hold = |name| {
+        let request = client.rw_lock(name).write_owned().timeout(TIMEOUT);
+        runtime.block_on(request.into_future()).expect("granted")
+    };
+    let (released, kept) = (hold("released"), hold("kept"));
+
+    release_unnoticed(&mut server, &proxy, &["released".into()]);
+    wait_until("the lock is lost", || !released.is_valid());
+
+    // A grant shows that the client has processed everything that followed the revocation.
+    drop(released);
+    let _again = hold("released");
+    assert!(kept.is_valid());
 }
 
 mod stress {

@@ -100,8 +100,8 @@ pub struct Counts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StrandedDebtor {
     pub(crate) debtor: PeerId,
-    /// The debtor's loan, if the relay's lease has reached its deadline.
-    pub(crate) expired_loan: Option<LoanId>,
+    pub(crate) loan: Option<LoanId>,
+    pub(crate) why: LostReason,
 }
 
 /// A debtor whose loan blocked a denied request. The owner knows only the debtor's session, so the
@@ -254,10 +254,11 @@ impl<T: ResourceType> Effects<T> {
         self.counts.get_or_insert_default().stranded.push(debtor);
     }
 
-    /// Takes the next debtor that was passed to [`strand`](Self::strand).
+    /// Takes the debtors that were passed to [`strand`](Self::strand), if there are any.
     #[inline]
-    pub(crate) fn next_stranded(&mut self) -> Option<StrandedDebtor> {
-        self.counts.as_mut()?.stranded.pop()
+    pub(crate) fn take_stranded(&mut self) -> Option<Vec<StrandedDebtor>> {
+        let stranded = &mut self.counts.as_mut()?.stranded;
+        (!stranded.is_empty()).then(|| core::mem::take(stranded))
     }
 
     /// Returns the blockers listed in the effect at index `denial`, if that effect is a denial with

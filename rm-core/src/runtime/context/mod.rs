@@ -50,7 +50,7 @@ use crate::id::{Class, Note, Order, PeerId, ResourceKey, Stamp, TypeId};
 use crate::item::Item;
 use crate::message::{BLOCKERS_MAX, Blocker, BlockerKind, Blockers, Message, Refusal, Unclaimed};
 use crate::owner::Settings;
-use crate::owner::effect::{Borrower, Effects};
+use crate::owner::effect::{Borrower, Effects, StrandedDebtor};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::runtime::own_list::OwnList;
@@ -286,21 +286,25 @@ impl DomainContext {
         }
     }
 
-    /// Returns the debtors that have credit which this relay has lost, and whose sessions must end.
+    /// Returns the debtors whose sessions must end, because this relay has lost their credit.
+    /// Returns `None` if no debtor has lost any.
     #[inline]
-    pub(super) fn take_stranded<T: ResourceType>(&self, fx: &mut Effects<T>) -> Vec<PeerId> {
+    pub(super) fn dismissals<T: ResourceType>(&self, fx: &mut Effects<T>) -> Option<Vec<PeerId>> {
         let mut debtors = Vec::new();
-        while let Some(stranded) = fx.next_stranded() {
-            match stranded.expired_loan {
+        for StrandedDebtor { debtor, loan, why } in fx.take_stranded()? {
+            match (why, loan) {
+                // The debtor's revocation precedes its next renewal. The root frees a refused loan
+                // only after `ClaimsSaid` or a final close, and both wait for the debtor.
+                (LostReason::NotConfirmed, _) => {}
                 // No caller of a proxy relies on an expired loan, so it keeps its other loans.
-                Some(loan) if self.host.is_proxy(stranded.debtor) => {
+                (LostReason::LeaseExpired, Some(loan)) if self.host.is_proxy(debtor) => {
                     let reason = LostReason::EXPIRED_RELAY.into();
-                    fx.send(stranded.debtor, Message::Revoke { loan, reason });
+                    fx.send(debtor, Message::Revoke { loan, reason });
                 }
-                Some(_) | None => debtors.push(stranded.debtor),
+                _ => debtors.push(debtor),
             }
         }
-        debtors
+        Some(debtors)
     }
 
     /// Updates the counters with the policy decisions, lost holds and credit transfers of one

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use rm_core::credit::Opaque;
 use rm_core::driver::Driver;
 use rm_core::fake::FakeHost;
 use rm_core::id::PeerId;
 use rm_core::item::Item;
-use rm_core::message::{Message, Unclaimed};
+use rm_core::message::{Claim, Message, Unclaimed};
 use rm_core::owner::Settings;
 use rm_core::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use rm_core::time::Time;
@@ -52,8 +53,9 @@ impl Host for PromptHost {
     fn rearm(&self) {}
 }
 
-#[test]
-fn debtor_gets_the_revocation_of_a_refused_claim_before_its_session_ends() {
+/// Lets a relay lend a lock and claim it at a new root, which sends the result of `answer`. Checks
+/// that the debtor gets a revocation. Returns `true` if the debtor's session has ended.
+fn ends_session(answer: impl FnOnce(Claim<Opaque>) -> Item) -> bool {
     let host = Arc::new(PromptHost::default());
     let settings = DomainSettings::new("relay", Settings::default());
     let relay = Domain::new(settings, Role::Debtor, Arc::clone(&host) as Arc<dyn Host>);
@@ -75,14 +77,27 @@ fn debtor_gets_the_revocation_of_a_refused_claim_before_its_session_ends() {
     let Some(Message::Claim(claim)) = sent else {
         panic!("the relay claims its loan");
     };
-    let refusal = item(Message::Unclaimed {
+    let delivered = driver.deliver(NEW_ROOT, answer(claim));
+    delivered.expect("a valid answer");
+
+    let last = host.fake.next_said_to(DEBTOR).map(|sent| sent.message);
+    assert!(matches!(last, Some(Message::Revoke { .. })), "{last:?}");
+    host.has_ended.load(Ordering::Relaxed)
+}
+
+#[test]
+fn refused_claim_revokes_the_loan_and_keeps_the_debtors_session() {
+    assert!(!ends_session(|claim| item(Message::Unclaimed {
         epoch: claim.epoch,
         old: claim.loan,
         why: Unclaimed::Refused,
-    });
-    driver.deliver(NEW_ROOT, refusal).expect("a valid answer");
+    })));
+}
 
-    assert!(host.has_ended.load(Ordering::Relaxed));
-    let last = host.fake.next_said_to(DEBTOR).map(|sent| sent.message);
-    assert!(matches!(last, Some(Message::Revoke { .. })), "{last:?}");
+#[test]
+fn debtor_gets_the_revocation_of_an_unconfirmed_loan_before_its_session_ends() {
+    assert!(ends_session(|claim| item(Message::Revoke {
+        loan: claim.loan,
+        reason: "a test".into(),
+    })));
 }
