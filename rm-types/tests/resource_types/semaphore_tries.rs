@@ -3,44 +3,17 @@
 use core::time::Duration;
 
 use rm_core::policy::Policy;
-use rm_core::testing::cluster::{Asked, Cluster};
+use rm_core::testing::cluster::Cluster;
 use rm_core::testing::explore::Tree;
 use rm_types::{SemaphoreType, Units};
 
-/// More requests than a recall has steps.
-const TRIES: usize = 80;
-
-/// The root's client that has used the semaphore before the tries.
-const FORMER_USER: usize = 1;
-
-const AGENT: usize = 2;
-
-/// Where the tries are made.
-#[derive(Clone, Copy, Debug)]
-enum Layout {
-    OneClient,
-    DirectClients,
-    BehindAgent,
-}
-
-const LAYOUTS: [Layout; 3] = [
-    Layout::OneClient,
-    Layout::DirectClients,
-    Layout::BehindAgent,
-];
+use crate::tries::{
+    AGENT, FORMER_USER, LAYOUTS, Layout, TRIES, answer, cluster_of, granted, start_tries,
+};
 
 /// Creates a cluster in which the former user holds `held` of `limit` units, and caches the rest.
 fn cluster(layout: Layout, limit: u64, held: u64) -> Cluster<SemaphoreType> {
-    let creditor = match layout {
-        Layout::OneClient | Layout::DirectClients => 0,
-        Layout::BehindAgent => AGENT,
-    };
-    let mut tree = Tree::star(2);
-    for client in 0..TRIES {
-        tree = tree.with(&format!("client-{client}"), creditor);
-    }
-
-    let mut cluster = Cluster::new(&SemaphoreType::with_units(limit), tree, Policy::default());
+    let mut cluster = cluster_of(&SemaphoreType::with_units(limit), layout);
     let hold = cluster.acquire(FORMER_USER, Units(limit));
     cluster.settle();
     match held {
@@ -50,40 +23,12 @@ fn cluster(layout: Layout, limit: u64, held: u64) -> Cluster<SemaphoreType> {
     cluster
 }
 
-/// Starts a try for one unit at each client, or all tries at one client.
-fn start_tries(cluster: &mut Cluster<SemaphoreType>, layout: Layout) -> Vec<Asked> {
-    let node = |index| match layout {
-        Layout::OneClient => AGENT + 1,
-        Layout::DirectClients | Layout::BehindAgent => AGENT + 1 + index,
-    };
-    (0..TRIES)
-        .map(|index| cluster.try_acquire(node(index), Units(1)))
-        .collect()
-}
-
-/// Delivers messages with a delay of 1 ms until every try is answered. Returns their number.
-fn answer(cluster: &mut Cluster<SemaphoreType>, tries: &[Asked]) -> usize {
-    let mut messages = 0;
-    for _ in 0..100 {
-        messages += cluster.deliver_all();
-        if !tries.iter().any(|&tried| cluster.waits(tried)) {
-            return messages;
-        }
-        cluster.advance(Duration::from_millis(1));
-    }
-    panic!("a try still waits after 50 round trips");
-}
-
-fn granted(cluster: &Cluster<SemaphoreType>, tries: &[Asked]) -> usize {
-    tries.iter().filter(|&&tried| cluster.holds(tried)).count()
-}
-
 #[test]
 fn tries_get_exactly_the_units_that_are_not_held() {
     for layout in LAYOUTS {
         for held in [0, 30, TRIES as u64] {
             let mut cluster = cluster(layout, TRIES as u64, held);
-            let tries = start_tries(&mut cluster, layout);
+            let tries = start_tries(&mut cluster, layout, &Units(1));
             answer(&mut cluster, &tries);
             let free = TRIES - held as usize;
             assert_eq!(granted(&cluster, &tries), free, "{layout:?}, {held} held");
@@ -95,7 +40,7 @@ fn tries_get_exactly_the_units_that_are_not_held() {
 fn tries_for_cached_units_send_few_messages() {
     for layout in LAYOUTS {
         let mut cluster = cluster(layout, TRIES as u64, 0);
-        let tries = start_tries(&mut cluster, layout);
+        let tries = start_tries(&mut cluster, layout, &Units(1));
         let messages = answer(&mut cluster, &tries);
 
         // An agent asks all its holders after each of the creditor's grants, which double in size.

@@ -5,6 +5,9 @@
 //! other nodes. They are *leaders*. The newer ones are *followers*, which use the spare shares of a
 //! leader's grant, or become leaders in turn.
 //!
+//! A leader that switches a [compatibility class](super::compatibility) needs the whole class group,
+//! and frees most of it afterward. All newer requests for that class follow it.
+//!
 //! **Invariant.** A follower receives a leader's `Busy` only if it was already waiting when that
 //! leader first asked. The holder or older request that blocked the leader then blocked the follower
 //! too. An earlier answer could describe a lock that was released before the follower began.
@@ -75,9 +78,10 @@ impl<T: ResourceType> Owner<T> {
         }
 
         let classes = T::classes_of(&request.level);
-        let is_alike = |older: &&Leader<_>| older.missing == *missing && older.classes == classes;
-        let mut leaders = walk.leaders.iter().filter(is_alike);
-        if leaders.clone().count() < LEADERS_PER_AMOUNT {
+        let awaits_switch = self.awaits_class_switch(walk, request);
+        let leaders = walk.leaders.iter().filter(|older| older.classes == classes);
+        let mut leaders = leaders.filter(|older| awaits_switch || older.missing == *missing);
+        if !awaits_switch && leaders.clone().count() < LEADERS_PER_AMOUNT {
             let is_new = request.try_role.lead();
             if walk.leaders.len() < LEADERS_MAX {
                 walk.leaders.push(Leader {
@@ -99,6 +103,16 @@ impl<T: ResourceType> Owner<T> {
             };
         }
         true
+    }
+
+    /// Returns `true` if a leader is about to switch to the classes that `request` needs.
+    pub(in crate::owner) fn awaits_class_switch(
+        &self,
+        walk: &Walk<T>,
+        request: &Waiting<T::Level>,
+    ) -> bool {
+        let is_alike = |older: &Leader<_>| older.classes == T::classes_of(&request.level);
+        self.switches(&request.level) != 0 && walk.leaders.iter().any(is_alike)
     }
 
     /// Calls `record` on the request `order` and on its followers, to store a peer's answer.
