@@ -1,4 +1,4 @@
-//! Tests of `try` requests that fail behind an older request while the creditor's session changes.
+//! Tests of `try` requests that fail behind an older request during a brief outage.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::units::*;
 use crate::error::{Denied, LostReason};
 use crate::id::{LoanId, PeerId};
+use crate::message::{Blocker, DenialCause, Message, Refusal, Want};
 use crate::owner::effect::Effect;
 use crate::owner::{Owner, Settings};
 use crate::policy::Policy;
@@ -65,4 +66,42 @@ fn inquiry_is_repeated_in_the_next_session() {
 
     assert_eq!(connect(&mut leaf), [1]);
     assert_eq!(leaf.waiting().len(), 0);
+}
+
+/// Answers the inquiry in `fx` with an outage. Returns that inquiry and the debtor's reaction.
+fn report_outage(leaf: &mut UnitsOwner, fx: &Fx) -> (Want<Units>, Fx) {
+    let [Message::Want(inquiry)] = &sent(fx)[..] else {
+        panic!("expected an inquiry: {fx:?}");
+    };
+    let denial = Message::Deny {
+        order: inquiry.order,
+        version: inquiry.version,
+        why: Refusal::Deadline,
+        blockers: Blocker::cause(DenialCause::Unavailable),
+    };
+
+    let mut reaction = Fx::new();
+    let delivered = leaf.on_message(NOW, CREDITOR, denial, &mut reaction);
+    delivered.expect("a valid denial");
+    (inquiry.clone(), reaction)
+}
+
+#[test]
+fn try_waits_out_a_brief_outage_of_its_creditor() {
+    let (mut leaf, mut fx) = (disconnected_debtor(), Fx::new());
+    leaf.on_creditor_up(NOW, CREDITOR, 0, &mut Fx::new());
+    leaf.acquire(NOW, tried(2, ALL), &mut fx);
+
+    let mut waits = Vec::new();
+    while leaf.waiting().len() == 2 && waits.len() < 100 {
+        let (inquiry, reaction) = report_outage(&mut leaf, &fx);
+        waits.extend(inquiry.deadline);
+        fx = reaction;
+    }
+
+    // The creditor's last answer must arrive within the time limit of a debtor's try.
+    let total = waits.iter().sum::<Duration>();
+    let limit = Settings::default().try_limit;
+    assert!((limit / 2..limit).contains(&total), "{waits:?}");
+    assert!(waits.len() < 10, "{waits:?}");
 }
