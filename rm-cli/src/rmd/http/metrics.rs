@@ -466,7 +466,9 @@ mod tests {
     /// Returns the counters in the status of a new server.
     #[tokio::main(flavor = "current_thread")]
     async fn initial_counters() -> Vec<(String, u64)> {
-        let server = Node::builder().listen("127.0.0.1:0").start().await.unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let server = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
+        let server = server.start().await.unwrap();
         let Answer::Status(status) = server.inspect(Query::Status).await else {
             panic!("expected a status");
         };
