@@ -6,11 +6,12 @@
 //! leader's grant, or become leaders in turn.
 //!
 //! A leader that switches a [compatibility class](super::compatibility) needs the whole class group,
-//! and frees most of it afterward. All newer requests for that class follow it.
+//! and frees most of it afterward. All newer requests for that class follow it. They share its `Busy`
+//! even if a holder has blocked only another part of the leader's amount.
 //!
 //! **Invariant.** A follower receives a leader's `Busy` only if it was already waiting when that
-//! leader first asked. The holder or older request that blocked the leader then blocked the follower
-//! too. An earlier answer could describe a lock that was released before the follower began.
+//! leader first asked. An earlier answer could describe a lock that was released before the follower
+//! began.
 
 use core::time::Duration;
 
