@@ -60,7 +60,7 @@ const COUNT_SIGTERM: &str =
     r#"$L sh -c 'trap "echo @got TERM >&2" TERM; . ./idle; echo @done >&2'"#;
 /// Succeeds if the caller has waited for a job that ends only after the locking program's notice.
 const OUTLIVING_JOB: &str = r#"
-    : >log; $L sh -c '(until [ -s log ]; do sleep 0.05; done; touch ended) &' 2>>log
+    : >log; $L sh -c '(while [ -e log ] && [ ! -s log ]; do sleep 0.05; done; touch ended) &' 2>>log
     [ -e ended ]; status=$?; echo >>log; (exit $status)"#;
 /// Starts a background job, and succeeds after Ctrl-C.
 const BACKGROUND_JOB: &str = r#"
