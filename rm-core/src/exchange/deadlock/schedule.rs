@@ -130,12 +130,6 @@ impl ProbeSchedule {
         steps < FREE_STEPS || self.steps.take_from_pool(now)
     }
 
-    /// Takes one probe from the shared budget of [`PROBES_MAX`] per second, ignoring per-session
-    /// shares. Returns `false` if the budget is exhausted.
-    pub const fn has_room(&mut self, now: Time) -> bool {
-        self.upstream.take_from_pool(now)
-    }
-
     /// Returns `true` if the node may examine another probe from the debtor `from`. `None` stands
     /// for the node's own requests.
     pub(crate) fn may_examine(&mut self, now: Time, from: Option<PeerId>) -> bool {

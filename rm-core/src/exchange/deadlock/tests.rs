@@ -50,10 +50,10 @@ fn node_limits_forwarded_probes_per_second() {
     let mut schedule = ProbeSchedule::default();
     let now = Time::from_nanos(5_000_000_000);
     let passed = (0..2 * PROBES_MAX)
-        .filter(|_| schedule.has_room(now))
+        .filter(|_| schedule.may_send_upstream(now, None))
         .count();
     assert_eq!(passed as u32, PROBES_MAX);
-    assert!(schedule.has_room(now.after(Duration::from_secs(1))));
+    assert!(schedule.may_send_upstream(now.after(Duration::from_secs(1)), None));
 }
 
 /// Submits `count` probes from one session in the given second, and returns the number admitted.

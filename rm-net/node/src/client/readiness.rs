@@ -73,7 +73,7 @@ impl ClientSessions {
             clients.retain(|client| client.phase.has_changed().is_ok());
         }
         clients.push(WatchedClient {
-            endpoints: self.cluster.shared_endpoints(),
+            endpoints: self.cluster.endpoints.clone(),
             phase: self.phase.clone(),
         });
     }

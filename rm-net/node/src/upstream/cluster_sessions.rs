@@ -75,7 +75,7 @@ pub(crate) struct ClusterSessions {
     /// The connection settings.
     pub(crate) transport: Transport,
     /// The endpoints to ask for a view.
-    endpoints: Endpoints,
+    pub(crate) endpoints: Endpoints,
     /// The newest view received.
     newest: watch::Sender<Option<Arc<View>>>,
     others: OtherServices,
@@ -424,11 +424,6 @@ impl ClusterSessions {
     /// Returns the current endpoints.
     pub(crate) fn endpoints(&self) -> Arc<[String]> {
         self.endpoints.current()
-    }
-
-    /// Returns a handle that follows the endpoints.
-    pub(crate) fn shared_endpoints(&self) -> Endpoints {
-        self.endpoints.clone()
     }
 
     /// Makes the domain claim its loans from their roots in `view`, and releases the packets that
