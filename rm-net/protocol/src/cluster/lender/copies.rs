@@ -13,7 +13,8 @@ use rm_core::handover::history::History;
 use rm_core::handover::report::ReportedLedger;
 use rm_core::id::{LoanId, ResourceKey, TypeId};
 use rm_core::lease::LeaseTerms;
-use rm_core::ledger::{Ledger, LedgerLoan};
+use rm_core::ledger::{Ledger, LedgerLoan, LoanHolder};
+use rm_core::semaphore_limits::split_limit;
 use rm_core::time::Time;
 use rm_core::view::RootId;
 use smallvec::SmallVec;
@@ -122,6 +123,13 @@ impl Copies {
             .iter()
             .flat_map(|copy| &copy.loans)
             .map(|&(_, until)| until)
+    }
+
+    /// Revokes the loans of each resource whose name has the form of a semaphore's name.
+    pub(super) fn revoke_semaphore_loans(&mut self) {
+        let semaphores = (self.0.iter_mut()).filter(|copy| split_limit(&copy.key.1).is_some());
+        let loans = semaphores.flat_map(|copy| &mut copy.loans);
+        loans.for_each(|(loan, _)| loan.lessee = LoanHolder::none());
     }
 
     /// Sorts the copies by resource, and keeps only the newest copy of each.

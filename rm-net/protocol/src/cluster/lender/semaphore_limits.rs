@@ -14,15 +14,18 @@ impl Lender {
         Some(Driver::of(&domain).with_limits(f))
     }
 
-    /// Tells the limits once this member knows all its loans in the current view.
-    pub(super) fn check_recovered(&self, now: Time) {
-        if self.is_active() && self.history.grace(now).is_zero() {
-            self.with_limits(|limits| {
-                // A member without the type has no entries for the semaphores that it stores.
-                if limits.type_id().is_some() || !self.stores_loans(now) {
-                    limits.on_recovered();
-                }
-            });
+    /// Tells the limits once this active member knows all its loans in the current view.
+    ///
+    /// A member without the type cannot announce the semaphores that it stores, so it waits until
+    /// their loans have expired. Another limit may open after that. The next root must therefore
+    /// not take those loans as proof that their semaphore is open.
+    pub(super) fn check_recovered(&mut self, now: Time) {
+        let has_type = self.with_limits(|limits| limits.type_id().is_some()) == Some(true);
+        if self.history.grace(now).is_zero() && (has_type || !self.stores_loans(now)) {
+            if !has_type {
+                self.unserved.revoke_semaphore_loans();
+            }
+            self.with_limits(Limits::on_recovered);
         }
     }
 
