@@ -64,6 +64,9 @@ impl RelayedClient {
         } else if is_idle_recall(&item.message) {
             out.count("idle recall from a relay");
         }
+
+        let receiver = if to == self.peer { "client" } else { "relay" };
+        out.note(|| format!("    to the {receiver}: {}: {:?}", item.key, item.message));
         let delivered = match self.lease {
             Some(_) if to == self.peer => Driver::of(&self.domain).deliver(self.relay_id(), item),
             Some(_) if to == self.relay_id() => Driver::of(relay).deliver(self.peer, item),
