@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::units::*;
 use crate::error::{Denied, LostReason};
-use crate::id::{LoanId, PeerId};
+use crate::id::{LoanId, PeerId, Version};
 use crate::message::{Blocker, DenialCause, Message, Refusal, Want};
 use crate::owner::effect::Effect;
 use crate::owner::{Owner, Settings};
@@ -104,4 +104,39 @@ fn try_waits_out_a_brief_outage_of_its_creditor() {
     let limit = Settings::default().try_limit;
     assert!((limit / 2..limit).contains(&total), "{waits:?}");
     assert!(waits.len() < 10, "{waits:?}");
+}
+
+/// Answers the want of request `index` with an early grant. Returns `true` if the debtor withdraws
+/// that want. Request 1 waits for all credit, and request 2 is a `try` that has sent an inquiry.
+fn withdraws_after_early_grant(index: usize) -> bool {
+    let (mut leaf, mut fx) = (disconnected_debtor(), Fx::new());
+    leaf.on_creditor_up(NOW, CREDITOR, 0, &mut fx);
+    leaf.acquire(NOW, tried(2, ALL), &mut fx);
+    let Message::Want(Want { order, .. }) = sent(&fx)[index - 1] else {
+        panic!("expected a want: {fx:?}");
+    };
+
+    let loan = LoanId {
+        epoch: 0,
+        counter: 1,
+    };
+    let Message::Grant(mut early) = grant(loan, 1, 1) else {
+        unreachable!("`grant` creates a grant");
+    };
+    (early.order, early.version) = (order, Version(0));
+
+    let mut reaction = Fx::new();
+    let delivered = leaf.on_message(NOW, CREDITOR, Message::Grant(early), &mut reaction);
+    delivered.expect("a valid grant");
+    sent(&reaction).contains(&Message::Unwant { order })
+}
+
+#[test]
+fn early_grant_ends_an_inquiry() {
+    assert!(withdraws_after_early_grant(2));
+}
+
+#[test]
+fn early_grant_leaves_a_want_pending() {
+    assert!(!withdraws_after_early_grant(1));
 }
