@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use rm_core::lease::LeaseTerms;
 use rm_core::time::Time;
-use rm_core::view::{MEMBERS_MAX, Member, Origin, View};
+use rm_core::view::{MEMBERS_MAX, Member, MemberState, Origin, View};
 
 use super::liveness::LastHeartbeat;
 use super::store::{Change, Compare, Key, RecordState, Transaction};
@@ -113,7 +113,12 @@ impl Coordination {
             if self.is_evictable(member.reg, now) {
                 evicted.push(member.reg);
             } else if let Some(entry) = self.liveness.entry(member.reg) {
-                members.push(entry.record.member(&member.name, member.reg));
+                // A member never stops leaving, even if its record is outdated. Otherwise, it could
+                // become a root again after its handover, and its departure would count as a crash.
+                members.push(match member.state {
+                    MemberState::Full => entry.record.member(&member.name, member.reg),
+                    MemberState::Leaving => member.clone(),
+                });
             } else {
                 // Do not propose a view yet. This member's registration record is gone, so a
                 // transaction that keeps the member would fail its existence check. The member
