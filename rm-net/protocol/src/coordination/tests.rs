@@ -306,6 +306,17 @@ fn draining_node_stays_member_and_leaving_node_is_evicted_immediately() {
 }
 
 #[test]
+fn outdated_record_does_not_end_a_drain() {
+    let mut room = Room::of(&["a", "b"]);
+    room.nodes[1].drain(room.now);
+    room.pass(2 * EPOCH_EVERY);
+
+    room.nodes[1].set_state(RecordState::Full);
+    room.pass(2 * EPOCH_EVERY);
+    assert_eq!(room.store.view().members()[1].state, MemberState::Leaving);
+}
+
+#[test]
 fn new_weight_appears_in_view() {
     let mut room = Room::of(&["a", "b"]);
     room.nodes[1].set_weight(room.now, 3).unwrap();
