@@ -511,7 +511,8 @@ impl Lender {
     /// knows all loans.
     #[must_use]
     pub fn grace(&self, now: Time) -> Duration {
-        let inherited = self.inherited.as_ref().map(|loans| loans.remaining(now));
-        self.history.grace(now).max(inherited.unwrap_or_default())
+        let until = self.inherited.as_ref().map_or(now, |loans| loans.until);
+        let inherited = LeaseTerms::remaining(until.since(now));
+        self.history.grace(now).max(inherited)
     }
 }

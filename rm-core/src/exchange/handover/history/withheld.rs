@@ -44,12 +44,13 @@ impl History {
         activations.any(|activation| activation.unclaimed_elsewhere.has_listed(now))
     }
 
-    /// Returns `true` if the current view has valid loans of a failed root whose borrowers are
-    /// unknown.
+    /// Returns `true` if a view has valid loans of a failed root whose borrowers are unknown.
     #[cfg(feature = "testing")]
     pub fn lacks_list(&self, now: Time) -> bool {
-        let activation = self.past.last().and_then(|past| past.activation.as_ref());
-        let lost = activation.zip(self.lost_debtor());
-        lost.is_some_and(|(activation, peer)| activation.unclaimed.is_unlisted(now, peer))
+        let mut activations = self.past.iter().filter_map(|past| past.activation.as_ref());
+        activations.any(|activation| match activation.lost {
+            MissingLedger::Unknown(peer, _) => activation.unclaimed.is_unlisted(now, peer),
+            MissingLedger::Free | MissingLedger::Doubtful => false,
+        })
     }
 }

@@ -59,12 +59,6 @@ pub(super) struct InheritedLoans {
     debtors: Option<Vec<PeerId>>,
 }
 
-impl InheritedLoans {
-    pub(super) fn remaining(&self, now: Time) -> Duration {
-        LeaseTerms::remaining(self.until.since(now))
-    }
-}
-
 impl Lender {
     /// Shuts down the lender and returns its ledgers, provided that it was the only root.
     ///
@@ -175,10 +169,11 @@ impl Lender {
         self.history.adopt(Arc::new(rootless));
         let until = now.after(LeaseTerms::wait(saved.lease));
         for saved in saved.books {
-            // An expired loan without a known holder must not start another wait.
-            let end = |(loan, remaining): (&LedgerLoan<_>, &Duration)| match loan.lessee {
-                LoanHolder::Unknown if remaining.is_zero() => now,
-                LoanHolder::Unknown | LoanHolder::Party(_) => until,
+            // No claim can end a loan without a known holder, so it must not get another lease.
+            let end = |(loan, &left): (&LedgerLoan<_>, &Duration)| match loan.lessee {
+                LoanHolder::Unknown if left.is_zero() => now,
+                LoanHolder::Unknown => now.after(LeaseTerms::wait(left)),
+                LoanHolder::Party(_) => until,
             };
             let ends = (saved.book.loans.iter().zip(&saved.remaining))
                 .map(end)

@@ -11,7 +11,7 @@ use rm_core::time::Time;
 use super::{ClaimWait, Lender};
 
 impl Lender {
-    /// Returns `true` if the current view has started a wait for which no borrower list applies.
+    /// Returns `true` if this member has started a wait for which no borrower list applies.
     pub fn lacks_borrower_list(&self, now: Time) -> bool {
         self.history.lacks_list(now) || self.renewals.floor.predates_view
     }

@@ -6,7 +6,6 @@ use rm_core::driver::Driver;
 use rm_core::resource::ResourceType;
 use rm_core::time::Time;
 
-use super::super::Kind;
 use super::super::driver::Lending;
 use super::{Extra, Fault, LEASE, World};
 
@@ -25,19 +24,15 @@ impl<T: ResourceType> World<T> {
             return Ok(());
         };
         let lender = &lending.lender;
+        let is_excused = self.now < self.unlisted_until || lender.lacks_borrower_list(local);
         if !lender.is_active() {
             // The wait may be in a report, or in a ledger that is not restored yet.
-            if self.now < self.unlisted_until {
+            if is_excused {
                 self.unlisted_until = self.now.after(2 * LEASE);
             }
             return Ok(());
         }
 
-        // A standalone server can have saved ledgers, although its list is lost.
-        let is_standalone = matches!(self.plan.kind, Kind::Standalone | Kind::Restarts);
-        let lacks_list = lender.lacks_borrower_list(local)
-            || (is_standalone && process.disk.borrowers.is_none());
-        let is_excused = self.now < self.unlisted_until || lacks_list;
         let has_claimed = |process: &_| lending.has_claimed(*process);
         let remaining = lender.unknown_loans_remaining(local, T::ID, &self.keys, has_claimed);
         if is_excused && !remaining.is_zero() {
