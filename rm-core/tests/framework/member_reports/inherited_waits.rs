@@ -107,7 +107,13 @@ fn wait_ends_with_the_last_claim_after_more_views_than_a_member_remembers() {
 fn wait_ends_with_the_last_claim_after_passing_through_a_member_without_the_type() {
     let (mut cluster, held, _) = before_a_join_to(Cluster::with_type_at(&[0, 1]));
     assert!(!cluster.is_free(&held), "member 1 now has a ledger");
-    (0..2 * rm_core::handover::history::PAST_MAX).for_each(|_| cluster.change_to(&[1, 2]));
+
+    // The client's claims end the members' own waits, but cannot settle the stored ledger.
+    for _ in 0..2 * rm_core::handover::history::PAST_MAX {
+        cluster.change_to(&[1, 2]);
+        cluster.say_claims(1, CLIENT);
+        cluster.say_claims(2, CLIENT);
+    }
 
     cluster.leaving = vec![2];
     cluster.change_to(&[1, 2]);
