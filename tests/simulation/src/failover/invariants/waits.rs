@@ -6,6 +6,7 @@ use rm_core::driver::Driver;
 use rm_core::resource::ResourceType;
 use rm_core::time::Time;
 
+use super::super::Kind;
 use super::super::driver::Lending;
 use super::{Extra, Fault, LEASE, World};
 
@@ -24,7 +25,12 @@ impl<T: ResourceType> World<T> {
             return Ok(());
         };
         let lender = &lending.lender;
-        let is_excused = self.now < self.unlisted_until || lender.lacks_borrower_list(local);
+
+        // A standalone server that has lost its list can still inherit unknown loans in its ledgers.
+        let is_standalone = matches!(self.plan.kind, Kind::Standalone | Kind::Restarts);
+        let lacks_list = lender.lacks_borrower_list(local)
+            || (is_standalone && process.disk.borrowers.is_none());
+        let is_excused = self.now < self.unlisted_until || lacks_list;
         if !lender.is_active() {
             // The wait may be in a report, or in a ledger that is not restored yet.
             if is_excused {
