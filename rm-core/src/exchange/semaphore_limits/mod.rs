@@ -340,10 +340,6 @@ impl State {
             Self::Waiting(since) => since,
         }
     }
-
-    const fn is_open(self) -> bool {
-        matches!(self, Self::Contested | Self::Open)
-    }
 }
 
 impl Entry {
