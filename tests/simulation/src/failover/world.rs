@@ -165,6 +165,8 @@ impl<T: ResourceType> World<T> {
 
     /// Starts or restarts a process with fresh in-memory state.
     pub(super) fn start(&mut self, index: usize) -> Result<(), Fault> {
+        self.excuse_saved_loans(index);
+
         let (boot, run) = (self.random.next_u64(), self.random.next_u64());
         let process = &mut self.processes[index];
         process.lacks_type =

@@ -3,10 +3,10 @@
 use core::time::Duration;
 
 use rm_core::driver::Driver;
+use rm_core::ledger::LoanHolder;
 use rm_core::resource::ResourceType;
 use rm_core::time::Time;
 
-use super::super::Kind;
 use super::super::driver::Lending;
 use super::{Extra, Fault, LEASE, World};
 
@@ -14,6 +14,17 @@ use super::{Extra, Fault, LEASE, World};
 const NEGLIGIBLE: Duration = LEASE.checked_div(10).expect("the divisor is not zero");
 
 impl<T: ResourceType> World<T> {
+    /// Excuses the wait for the unknown loans that the starting member `index` has saved. Saved
+    /// ledgers have no list of borrowers. A loan that has almost expired excuses nothing.
+    pub(in crate::failover) fn excuse_saved_loans(&mut self, index: usize) {
+        let saved = self.processes[index].saved.iter();
+        let ledgers = saved.flat_map(|saved| &saved.books);
+        let mut loans = ledgers.flat_map(|ledger| ledger.book.loans.iter().zip(&ledger.remaining));
+        if loans.any(|(loan, &left)| loan.lessee == LoanHolder::Unknown && left > NEGLIGIBLE / 2) {
+            self.unlisted_until = self.now.after(2 * LEASE);
+        }
+    }
+
     /// Checks that the member `index` withholds credit only for processes that have yet to claim.
     ///
     /// A member that had no borrower list must wait for a lease instead, and so must every member
@@ -25,12 +36,7 @@ impl<T: ResourceType> World<T> {
             return Ok(());
         };
         let lender = &lending.lender;
-
-        // A standalone server that has lost its list can still inherit unknown loans in its ledgers.
-        let is_standalone = matches!(self.plan.kind, Kind::Standalone | Kind::Restarts);
-        let lacks_list = lender.lacks_borrower_list(local)
-            || (is_standalone && process.disk.borrowers.is_none());
-        let is_excused = self.now < self.unlisted_until || lacks_list;
+        let is_excused = self.now < self.unlisted_until || lender.lacks_borrower_list(local);
         if !lender.is_active() {
             // The wait may be in a report, or in a ledger that is not restored yet.
             if is_excused {
