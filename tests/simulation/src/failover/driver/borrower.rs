@@ -34,10 +34,6 @@ use super::{Backlog, ClaimEvent, Fault, Line, Outbox, PacketHeader, RelayedClien
 /// How long a new session waits for its first responses.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Maximum number of messages between a relay and its client in one instant. These messages take no
-/// time, so a livelock would never reach the limit on events.
-const RELAYED_MAX: u32 = 100_000;
-
 /// A borrower's session with one cluster member.
 #[derive(Debug)]
 struct Upward {
@@ -237,6 +233,7 @@ impl Borrowing {
         }
         Driver::of(&self.domain).on_deadline(now);
         if let Some(client) = &mut self.relayed {
+            client.resume(now, &self.domain, out)?;
             client.on_time(now, &self.domain);
         }
         self.hand_over(now, out)?;
@@ -497,20 +494,14 @@ impl Borrowing {
 
     /// Moves outgoing messages from the `Domain` into the sessions.
     pub(crate) fn hand_over(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
-        let mut relayed = 0;
         while let Some((peer, item)) = self.fake_host.take() {
             let found = self
                 .upward
                 .iter_mut()
                 .find(|(_, one)| one.rules.peer == peer);
             let Some((&root, upward)) = found else {
-                if let Some(client) = &self.relayed {
-                    client.deliver(&self.domain, peer, item, out)?;
-                }
-
-                relayed += 1;
-                if relayed > RELAYED_MAX {
-                    return Err(Fault("a relay and its client never stop sending".into()));
+                if let Some(client) = &mut self.relayed {
+                    client.send(now, &self.domain, (peer, item), out)?;
                 }
                 continue;
             };

@@ -1,7 +1,7 @@
 //! A client that borrows through the process's borrower, which then acts as a relay.
 //!
-//! Both have one clock and exchange messages without a delay. The client's session is reduced to its
-//! lease, which the relay's domain limits.
+//! Both have one clock, and exchange a burst of messages without a delay. The client's session is
+//! reduced to its lease, which the relay's domain limits.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -22,6 +22,17 @@ use super::{Fault, Outbox};
 
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Maximum number of messages in one instant. Without a pause after them, no timer or other message
+/// could end an exchange that repeats itself.
+const BURST_MAX: u32 = 1_000;
+
+/// The pause after a full burst.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// Maximum number of consecutive full bursts. They outlast the wait of an expired request for its
+/// denial, so more of them indicate a livelock.
+const BURSTS_MAX: u32 = 100;
+
 /// The ID before that of the first session. The relay's own sessions have lower IDs.
 const FIRST_PEER: u64 = 1 << 32;
 
@@ -33,17 +44,30 @@ pub(in crate::failover) struct RelayedClient {
     lease: Option<Arc<LeaseDeadline>>,
     renew_at: Time,
     host: Arc<DriftingHost>,
+    burst: Burst,
+}
+
+/// The messages of the latest instant in which the relay or the client has sent any.
+#[derive(Debug, Default)]
+struct Burst {
+    at: Time,
+    delivered: u32,
+    /// The messages that exceed [`BURST_MAX`], with their receivers.
+    delayed: Vec<(PeerId, Item)>,
+    /// The number of full bursts that have directly preceded this one.
+    repetitions: u32,
 }
 
 impl RelayedClient {
     /// Creates a client whose `domain` has the same host as its relay.
-    pub(crate) const fn new(domain: Domain, host: Arc<DriftingHost>) -> Self {
+    pub(crate) fn new(domain: Domain, host: Arc<DriftingHost>) -> Self {
         Self {
             host,
             domain,
             peer: PeerId(FIRST_PEER),
             lease: None,
             renew_at: Time::ZERO,
+            burst: Burst::default(),
         }
     }
 
@@ -51,8 +75,60 @@ impl RelayedClient {
         PeerId(self.peer.0 + 1)
     }
 
+    /// Delivers a message to its receiver, or delays the message if the current burst is full.
+    pub(super) fn send(
+        &mut self,
+        now: Time,
+        relay: &Domain,
+        (to, item): (PeerId, Item),
+        out: &mut Outbox,
+    ) -> Result<(), Fault> {
+        if self.burst.at != now && self.burst.delayed.is_empty() {
+            self.burst = Burst {
+                at: now,
+                ..Burst::default()
+            };
+        }
+        if self.burst.delivered == BURST_MAX {
+            self.burst.delayed.push((to, item));
+            return Ok(());
+        }
+
+        self.burst.delivered += 1;
+        self.deliver(relay, to, item, out)
+    }
+
+    /// Sends the delayed messages once their pause has ended.
+    pub(super) fn resume(
+        &mut self,
+        now: Time,
+        relay: &Domain,
+        out: &mut Outbox,
+    ) -> Result<(), Fault> {
+        if now < self.resume_at() {
+            return Ok(());
+        }
+
+        let former = core::mem::take(&mut self.burst);
+        (self.burst.at, self.burst.repetitions) = (now, former.repetitions + 1);
+        if self.burst.repetitions > BURSTS_MAX {
+            return Err(Fault("a relay and its client never stop sending".into()));
+        }
+
+        out.count("full burst at a relay");
+        let mut delayed = former.delayed.into_iter();
+        delayed.try_for_each(|message| self.send(now, relay, message, out))
+    }
+
+    fn resume_at(&self) -> Time {
+        match self.burst.delayed.is_empty() {
+            true => Time::MAX,
+            false => self.burst.at.after(PAUSE),
+        }
+    }
+
     /// Delivers a message if it belongs to the current session.
-    pub(super) fn deliver(
+    fn deliver(
         &self,
         relay: &Domain,
         to: PeerId,
@@ -108,7 +184,7 @@ impl RelayedClient {
         let deadline = Driver::of(&self.domain)
             .next_deadline()
             .unwrap_or(Time::MAX);
-        deadline.min(self.renew_at)
+        deadline.min(self.renew_at).min(self.resume_at())
     }
 }
 
