@@ -90,6 +90,8 @@ pub(crate) struct Hold {
     pub(crate) wanted: Option<Nanos>,
     /// The times at which the command under `rmctl lock` reported that it was running.
     pub(crate) running: Vec<Nanos>,
+    /// The time at which the command under `rmctl lock` first ignored SIGTERM.
+    pub(crate) signaled: Option<Nanos>,
     /// The time at which the command under `rmctl lock` finished, or at which the shell closed the
     /// input of `rmctl hold`.
     pub(crate) finished: Option<Nanos>,
@@ -251,6 +253,7 @@ fn on_event(turn: &mut Turn, at: Nanos, event: Event) -> Option<()> {
             register: Vec::new(),
             wanted: None,
             running: Vec::new(),
+            signaled: None,
             finished: None,
         }),
         (Outcome::Granted(hold), event) => return on_use(hold, at, event),
@@ -270,6 +273,7 @@ fn on_use(hold: &mut Hold, at: Nanos, event: Event) -> Option<()> {
         Event::Lost { cause } => hold.end = End::Lost { at, cause },
         Event::Wanted => hold.wanted = hold.wanted.or(Some(at)),
         Event::Running => hold.running.push(at),
+        Event::Signaled => hold.signaled = hold.signaled.or(Some(at)),
         Event::Finished => hold.finished = Some(at),
         Event::Opened { .. } | Event::Wrote { .. } | Event::Read { .. } | Event::Refused { .. } => {
             hold.register.push((at, event));

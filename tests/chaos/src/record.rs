@@ -128,6 +128,8 @@ pub(crate) enum Event {
     Wanted,
     /// The command under `rmctl lock` is running.
     Running,
+    /// The command under `rmctl lock` has received SIGTERM, and ignores it.
+    Signaled,
     /// The command under `rmctl lock` has run to completion, or the shell has closed the input of
     /// `rmctl hold`.
     Finished,
@@ -214,6 +216,7 @@ impl Display for Line {
             Event::Uses { interface } => write!(f, "uses {}", interface.word()),
             Event::Wanted => f.write_str("wanted"),
             Event::Running => f.write_str("running"),
+            Event::Signaled => f.write_str("signaled"),
             Event::Finished => f.write_str("finished"),
             Event::Exited { code } => write!(f, "exited {code}"),
         }
@@ -271,6 +274,7 @@ impl FromStr for Line {
             }
             ["wanted"] => Event::Wanted,
             ["running"] => Event::Running,
+            ["signaled"] => Event::Signaled,
             ["finished"] => Event::Finished,
             ["exited", code] => Event::Exited {
                 code: code.parse().map_err(|_| wrong())?,
@@ -310,6 +314,7 @@ mod tests {
             },
             Event::Wanted,
             Event::Running,
+            Event::Signaled,
             Event::Finished,
             Event::Exited { code: -9 },
         ]
@@ -325,7 +330,7 @@ mod tests {
         }
         write!(recorder.file.lock().unwrap(), "99 3 gran").expect("written");
         let lines = read(&path).expect("sound");
-        assert!(lines.iter().map(|line| line.at).eq(1..=15));
+        assert!(lines.iter().map(|line| line.at).eq(1..=16));
         assert!(lines.into_iter().map(|line| line.event).eq(events()));
     }
 

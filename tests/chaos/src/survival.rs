@@ -93,10 +93,13 @@ impl<'a> Survival<'a> {
                 let End::Lost { at, cause } = &hold.end else {
                     continue;
                 };
-                let from = turn.held_until().unwrap_or(*at).min(*at);
-                let circumstance = match self.situation(&faults, from, *at) {
+
+                // If the lease recovers, a command that ignores SIGTERM can outlast the fault.
+                let at = hold.signaled.unwrap_or(*at);
+                let from = turn.held_until().unwrap_or(at).min(at);
+                let circumstance = match self.situation(&faults, from, at) {
                     Situation::Unprotected => continue,
-                    _ if *at >= self.ended => continue,
+                    _ if at >= self.ended => continue,
                     Situation::NoFault => "without any fault".to_owned(),
                     Situation::Survivable(single) => {
                         format!(
@@ -105,7 +108,7 @@ impl<'a> Survival<'a> {
                         )
                     }
                 };
-                let delay = self.delay(holder, from, *at);
+                let delay = self.delay(holder, from, at);
                 if delay >= self.time(DELAY_MAX) {
                     starved += 1;
                     continue;

@@ -8,6 +8,7 @@
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::{ExitCode, Stdio};
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -144,7 +145,7 @@ fn this_program() -> PathBuf {
 pub(crate) async fn run_command(args: CommandArgs) -> Result<ExitCode, String> {
     // Every other command ignores SIGTERM, so that `rmctl` has to kill it.
     let ignored = (args.op % 2 == 1).then(|| signal(SignalKind::terminate()));
-    let _ignored = ignored.transpose().map_err(|error| error.to_string())?;
+    let mut ignored = ignored.transpose().map_err(|error| error.to_string())?;
     let recorder = Recorder::open(&args.record);
     let recorder = recorder.map_err(|error| format!("cannot open {:?}: {error}", args.record))?;
     let token = std::env::var("RM_FENCE").ok();
@@ -155,6 +156,11 @@ pub(crate) async fn run_command(args: CommandArgs) -> Result<ExitCode, String> {
     while Instant::now() < until {
         sleep(heartbeat::INTERVAL).await;
         recorder.write(now(), args.op, Event::Running);
+
+        let context = &mut Context::from_waker(Waker::noop());
+        if (ignored.as_mut()).is_some_and(|signal| signal.poll_recv(context).is_ready()) {
+            recorder.write(now(), args.op, Event::Signaled);
+        }
     }
     recorder.write(now(), args.op, Event::Finished);
     Ok(ExitCode::from(COMMAND_EXIT))

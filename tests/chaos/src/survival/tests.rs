@@ -83,6 +83,22 @@ fn command_that_rmctl_ends_is_reported() {
 }
 
 #[test]
+fn command_that_ignores_sigterm_loses_its_lock_at_the_signal() {
+    let events = "1 uses rmctl-lock; 2 granted 3; 10900 signaled; 30000 finished; 30100 exited 113";
+    let count = |faults| {
+        violations(
+            &Survival { faults, ..RUN },
+            &[Participant::Shell(2)],
+            events,
+        )
+        .len()
+    };
+    let two_crashes = [1, 2].map(|number| fault(KILL, Server(number), FAULT));
+    assert_eq!(count(&two_crashes), 0);
+    assert_eq!(count(&two_crashes[..1]), 1);
+}
+
+#[test]
 fn crash_loop_is_one_fault() {
     let faults = [10_000, 10_200, 10_400].map(|at| fault(KILL, Server(1), at..at + 70));
     assert!(is_reported(DIRECT, &faults));
