@@ -86,7 +86,7 @@ impl<T: ResourceType> Resource<T> {
         let is_early_grant = matches!(&decoded, Message::Grant(it) if it.version == Version(0));
         let result = inner.owner.on_message(now, origin, decoded, &mut inner.fx);
 
-        // A grant can cause a claim. If the root asks for that claim again, it needs the latest view.
+        // A grant can cause a claim, and a repeated claim must state the latest view.
         inner.owner.on_view(inner.seen);
         if is_early_grant {
             // A disconnected resource returns every grant, but this one leaves its want pending.

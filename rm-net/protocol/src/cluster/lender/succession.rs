@@ -169,7 +169,7 @@ impl Lender {
         self.history.adopt(Arc::new(rootless));
         let until = now.after(LeaseTerms::wait(saved.lease));
         for saved in saved.books {
-            // No claim can end a loan without a known holder, so it must not get another lease.
+            // An unknown loan gets no new lease, because its possible holders are not saved.
             let end = |(loan, &left): (&LedgerLoan<_>, &Duration)| match loan.lessee {
                 LoanHolder::Unknown if left.is_zero() => now,
                 LoanHolder::Unknown => now.after(LeaseTerms::wait(left)),
