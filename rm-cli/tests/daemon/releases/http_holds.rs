@@ -7,7 +7,7 @@ use rm_test_support::cli::http;
 use rm_test_support::process::Listening;
 use serde_json::Value;
 
-use super::{V0_1_2, V0_1_3, V0_1_6, agent_with_handover, recorded};
+use super::{V0_1_2, V0_1_3, V0_1_6, V0_2_0, agent_with_handover, recorded};
 
 #[test]
 fn holds_and_waiting_requests_are_continued() {
@@ -47,6 +47,19 @@ fn queue_of_a_full_semaphore_is_continued() {
         waiting,
     ];
     assert_continued(V0_1_6, &expected);
+}
+
+/// The saved hello and welcome state their release.
+#[test]
+fn holds_of_an_agent_with_a_release_number_are_continued() {
+    let expected = [
+        ("a write lock", r#""fence":"15869079524999169""#),
+        ("units of a semaphore", r#""fence":"15869079524999168""#),
+        ("a path", r#""fence":"15869079524999169""#),
+        ("a released hold", "the hold was released"),
+        ("a waiting request", r#""state":"waiting""#),
+    ];
+    assert_continued(V0_2_0, &expected);
 }
 
 /// Renews each hold in the file of `release`, and asserts that the answer has the expected text.

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
+use rm_net::fenced_file::FencedFile;
 use rm_test_support::cli::{Daemon, RMD};
 use rm_test_support::net::connect_with;
 use rm_test_support::process::{Running, program};
@@ -25,6 +26,7 @@ const V0_1_2: &str = "b30faf3c";
 const V0_1_3: &str = "f89978a2";
 const V0_1_4: &str = "a976ffec";
 const V0_1_6: &str = "87b2c61e";
+const V0_2_0: &str = "6af93703";
 
 /// Returns the path of a file that `release` wrote.
 fn recorded(release: &str, name: &str) -> PathBuf {
@@ -160,7 +162,7 @@ mod objects {
 
     #[test]
     fn data_directory_keeps_its_counters_and_objects() {
-        for release in [R3, V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_6] {
+        for release in [R3, V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_6, V0_2_0] {
             let data = unpack(release, "data");
             let server = start(data.path());
             let next = run(&server, &["counter", "invoices", "--add", "1"]);
@@ -172,7 +174,7 @@ mod objects {
     /// The lock was held in the modes `A` and `C`. Its ledger has class groups and a digest.
     #[test]
     fn held_lock_of_a_declared_type_admits_only_compatible_modes() {
-        for release in [V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_6] {
+        for release in [V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_6, V0_2_0] {
             let data = unpack(release, "data");
             let server = start(data.path());
             let is_granted = ["B", "C"].map(|mode| {
@@ -185,7 +187,7 @@ mod objects {
 
     #[test]
     fn only_the_listed_counters_are_in_doubt_after_a_crash() {
-        for release in [V0_1_1, V0_1_2, V0_1_3, V0_1_6] {
+        for release in [V0_1_1, V0_1_2, V0_1_3, V0_1_6, V0_2_0] {
             let data = unpack(release, "crashed");
             let server = start(data.path());
             let unlisted = run(&server, &["counter", "orders", "--add", "1"]);
@@ -198,19 +200,50 @@ mod objects {
     /// The agent `exporter` held a lock when the server crashed.
     #[test]
     fn awaited_client_is_named_after_a_crash() {
-        let data = unpack(V0_1_6, "crashed-with-holder");
-        let mut command = program(&RMD);
-        command.args(["--name", "n0", "--listen", "127.0.0.1:0", "--log", "warn"]);
-        command.arg("--data-dir").arg(data.path());
-        let server = Running::start(command);
-        let line = server.errors.find("has not claimed its locks");
-        let line = line.expect("the server waits for the client");
-        assert!(line.contains("exporter"), "{line}");
+        for release in [V0_1_6, V0_2_0] {
+            let data = unpack(release, "crashed-with-holder");
+            let mut command = program(&RMD);
+            command.args(["--name", "n0", "--listen", "127.0.0.1:0", "--log", "warn"]);
+            command.arg("--data-dir").arg(data.path());
+            let server = Running::start(command);
+            let line = server.errors.find("has not claimed its locks");
+            let line = line.expect("the server waits for the client");
+            assert!(line.contains("exporter"), "{release}: {line}");
+        }
+    }
+
+    /// Both locks were released by force while their holder was paused, `closed` with `--now`.
+    #[test]
+    fn revoked_loan_stays_withheld_and_closed_loan_is_free() {
+        let data = unpack(V0_2_0, "released");
+        let server = start(data.path());
+        let is_granted = ["closed", "revoked"]
+            .map(|name| code(&try_run(&server, &["lock", "-n", name, "--", "true"])) == Some(0));
+        assert_eq!(is_granted, [true, false]);
+    }
+
+    /// The server stopped while it was waiting for a dead client that had held `x`.
+    #[test]
+    fn loan_of_an_unknown_holder_stays_withheld() {
+        let data = unpack(V0_2_0, "waiting");
+        let server = start(data.path());
+        let output = try_run(&server, &["lock", "-n", "x", "--", "true"]);
+        assert_eq!(code(&output), Some(75), "{}", stderr(&output));
+    }
+
+    #[test]
+    fn unfinished_operation_stays_in_the_journal() {
+        let data = unpack(V0_2_0, "data");
+        let listed = stdout(&run(&start(data.path()), &["op", "ls"]));
+        assert!(
+            listed.contains("18f932ba78e26124017ddff871c8b4ad"),
+            "{listed}"
+        );
     }
 
     #[test]
     fn backup_can_be_restored() {
-        for release in [R3, V0_1_1, V0_1_2, V0_1_3, V0_1_6] {
+        for release in [R3, V0_1_1, V0_1_2, V0_1_3, V0_1_6, V0_2_0] {
             let dir = tempfile::tempdir().expect("a directory");
             let mut restore = rmctl(&["restore", "--name", "n0", "--data-dir", "data"]);
             restore.arg(recorded(release, "backup"));
@@ -254,14 +287,46 @@ async fn state_file_of_r3_is_accepted_but_proves_no_exit() {
 
 #[tokio::test]
 async fn state_file_proves_the_exit_of_its_client() {
-    let (old, new) = listed_clients(V0_1_1).await;
-    assert!(old[0].is_array(), "{old}");
-    assert_eq!(new[1], old[0]);
+    for release in [V0_1_1, V0_2_0] {
+        let (old, new) = listed_clients(release).await;
+        assert!(old[0].is_array(), "{release}: {old}");
+        assert_eq!(new[1], old[0], "{release}");
+    }
+}
+
+/// The ledgers have class groups, a value, forced releases, a revoked loan and an unknown loan.
+#[test]
+fn saved_ledgers_are_decoded_without_loss() {
+    for directory in ["data", "released", "waiting"] {
+        let bytes = read(&recorded(V0_2_0, directory).join("ledgers"));
+        let mut parts = without_checksum(&bytes).splitn(2, |&byte| byte == b'\n');
+        let saved = parts.nth(1).expect("ledgers follow the header");
+
+        let (mut rest, mut encoded) = (saved, Vec::new());
+        while !rest.is_empty() {
+            let ledger = rm_wire::take_ledger(&mut rest).expect("a ledger");
+            rm_wire::append_ledger(&ledger, &mut encoded).expect("encoded");
+        }
+        assert_eq!(encoded, saved, "{directory}");
+    }
+}
+
+/// The file was written with the token 105, and its mark was then raised to 109.
+#[test]
+fn fenced_file_keeps_its_mark_and_its_last_write() {
+    let file = FencedFile::new(recorded(V0_2_0, "fenced/data")).expect("a name");
+    let mark = file.mark().expect("readable");
+    assert!(mark.admit(107).is_err() && mark.admit(109).is_ok());
+    assert_eq!(
+        file.read(105).expect("not stale"),
+        Some(b"content\n".to_vec())
+    );
+    file.read(104).expect_err("a later holder has written");
 }
 
 #[test]
 fn handover_file_is_decoded() {
-    for release in [R3, V0_1_1, V0_1_2, V0_1_3] {
+    for release in [R3, V0_1_1, V0_1_2, V0_1_3, V0_2_0] {
         assert_handover_is_decoded(release);
     }
 }

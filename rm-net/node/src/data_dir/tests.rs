@@ -226,6 +226,21 @@ fn member_files_of_release_87b2c61e_are_read() {
 }
 
 #[test]
+fn member_files_of_release_6af93703_are_read() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = r#"{"format":1,"epoch":3694809,"founded":3694808,"lease_ms":6000,"origin":{"run":5990713827193023478,"epoch":3694808,"former_lease_ms":0},"addresses":["127.0.0.1:42687","127.0.0.1:33895"]}"#;
+    let member = r#"{"format":1,"reg":5,"lock":{"boot_id":"7142f1f0-3c90-40d9-9878-5a8b25922fdb","device":65024,"inode":10027491}}"#;
+    fs::write(dir.path().join("cluster.json"), cluster).expect("written");
+    fs::write(dir.path().join("member.json"), member).expect("written");
+    drop(open_member(dir.path()));
+
+    let cluster = recorded_cluster(dir.path()).expect("readable");
+    let RecordedCluster { seen, addresses } = cluster.expect("a cluster");
+    assert_eq!((seen.epoch, seen.founded), (3_694_809, 3_694_808));
+    assert_eq!(addresses, ["127.0.0.1:42687", "127.0.0.1:33895"]);
+}
+
+#[test]
 fn a_copy_trusts_neither_the_clean_flag_nor_the_list_of_borrowers() {
     for is_lent in [false, true] {
         let dir = tempfile::tempdir().expect("a directory");

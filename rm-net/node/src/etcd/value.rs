@@ -308,6 +308,17 @@ mod tests {
     }
 
     #[test]
+    fn values_of_release_6af93703_are_read() {
+        let view = br#"{"format":1,"epoch":3694809,"founded":3694808,"origin":{"run":5990713827193023478,"epoch":3694808,"former_lease_ms":0},"ancestors":[],"lease_ms":6000,"members":[{"name":"a","reg":5,"address":"127.0.0.1:42687","state":"full","weight":1},{"name":"b","reg":2,"address":"127.0.0.1:33895","state":"full","weight":1}]}"#;
+        assert_eq!(of_view(&to_view(view).expect("a view")), view);
+
+        let record = r#"{"format":1,"release":2000,"address":"127.0.0.1:42687","weight":1,"lease_ms":6000,"state":"full"}"#;
+        let written = of_record(&to_record(record.as_bytes()).expect("a record"));
+        let expected = record.replace(":2000,", &format!(":{},", Release::CURRENT.0));
+        assert_eq!(written, expected.as_bytes());
+    }
+
+    #[test]
     fn record_round_trips() {
         for state in [RecordState::Full, RecordState::Leaving, RecordState::Left] {
             let record = Record {

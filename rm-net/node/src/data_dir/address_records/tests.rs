@@ -333,3 +333,12 @@ fn start_removes_only_the_records_that_constrain_no_successor() {
         drop(running);
     }
 }
+
+#[test]
+fn record_of_release_6af93703_is_read() {
+    let text = r#"{"server":{"service":15764700766179084846,"epoch":3694808,"lease":{"secs":600,"nanos":0}},"written":{"wall":{"secs":1799525306,"nanos":318650464},"uptime":{"secs":3000000868,"nanos":448919955}}}"#;
+    let stored = parse(format!("{text:256}").as_bytes()).expect("intact");
+    let stored = stored.expect("written");
+    assert_eq!(stored.at(stored.written).lease, Some(LEASE));
+    assert_eq!(serde_json::to_string(&stored).expect("encoded"), text);
+}
