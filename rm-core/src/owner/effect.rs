@@ -81,7 +81,7 @@ pub struct Effects<T: ResourceType> {
     /// The waiting time of the first debtor that was granted credit after a wait, in nanoseconds.
     first_wait: u64,
     /// The other statistics. Boxed because most inputs produce none.
-    pub(crate) counts: Option<Box<Counts>>,
+    counts: Option<Box<Counts>>,
 }
 
 /// Diagnostic statistics on policy decisions and on debtors' waiting times.
@@ -199,6 +199,11 @@ impl<T: ResourceType> Effects<T> {
     /// Takes only the first waiting time from the statistics.
     pub(crate) fn take_first_wait(&mut self) -> Option<Duration> {
         Some(Duration::from_nanos(core::mem::take(&mut self.first_wait))).filter(|it| !it.is_zero())
+    }
+
+    /// Takes the statistics that remain after the decisions and the first waiting time.
+    pub(crate) const fn take_other_counts(&mut self) -> Option<Box<Counts>> {
+        self.counts.take()
     }
 
     /// Returns `true` if there are neither effects nor statistics.

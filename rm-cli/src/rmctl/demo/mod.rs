@@ -172,6 +172,12 @@ struct Ledgers {
     waiting: u64,
 }
 
+impl Ledgers {
+    fn is_balanced(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
 /// Polls the server until it has no loans, holds or waiters, or until the timeout expires. Returns
 /// the last totals.
 async fn settle(judge: &Client) -> Result<Ledgers, Failure> {
@@ -187,7 +193,7 @@ async fn settle(judge: &Client) -> Result<Ledgers, Failure> {
                 ledgers.waiting += u64::from(summary.waiting);
             }
         }
-        if ledgers == Ledgers::default() || start.elapsed() > TIMEOUT {
+        if ledgers.is_balanced() || start.elapsed() > TIMEOUT {
             return Ok(ledgers);
         }
         tokio::time::sleep(RECHECK_INTERVAL).await;

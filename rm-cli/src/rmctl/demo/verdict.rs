@@ -37,7 +37,7 @@ pub(crate) struct Verdict {
 impl Verdict {
     pub(super) fn new(counts: &DemoCounts, ledgers: &Ledgers) -> Self {
         let mut described = counts.described.clone();
-        if *ledgers != Ledgers::default() {
+        if !ledgers.is_balanced() {
             described.push(format!(
                 "the server's ledgers do not balance: {} loans, {} holds and {} waiting \
                  requests remain",

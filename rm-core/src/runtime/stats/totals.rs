@@ -140,7 +140,7 @@ impl DomainCounters {
             add(&self.waits[Waits::bucket_of(wait)], 1);
             add(&self.waited, wait.as_nanos() as u64);
         }
-        if let Some(counts) = fx.counts.take() {
+        if let Some(counts) = fx.take_other_counts() {
             self.count_waits(counts.waits());
         }
 

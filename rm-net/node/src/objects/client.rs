@@ -156,6 +156,10 @@ impl ObjectServerLink {
         let (question, slot) = (Question::Withdraw(wire::id_out(id)), None);
         drop(self.enqueue(ReservedRequest { question, slot }));
     }
+
+    fn is_open(&self) -> bool {
+        !self.send_queue.is_closed()
+    }
 }
 
 impl OpenRequests {
@@ -241,7 +245,7 @@ impl ObjectClient {
         let open = || {
             let known = lock(&self.known);
             let link = known.links.get(node);
-            link.filter(|link| !link.send_queue.is_closed()).cloned()
+            link.filter(|link| link.is_open()).cloned()
         };
         if let Some(link) = open() {
             return Ok(link);

@@ -229,7 +229,7 @@ impl Outgoing {
     /// Returns [`WindowFull`] and discards the message if the window is full even without
     /// superseded messages. Later messages depend on it, so the session is then unusable.
     pub fn push(&mut self, item: Item) -> Result<(), WindowFull> {
-        if self.waiting().fills(self.merge_at) {
+        if self.is_merge_due() {
             self.merge();
         }
         if self.is_full() {
@@ -375,6 +375,10 @@ impl Outgoing {
             // are dropped earlier than necessary.
             bytes: self.bytes - self.sent_bytes,
         }
+    }
+
+    fn is_merge_due(&self) -> bool {
+        self.waiting().fills(self.merge_at)
     }
 
     /// Drops queued recalls and wants that a later queued message supersedes.
