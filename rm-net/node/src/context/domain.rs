@@ -9,9 +9,6 @@ use rm_core::runtime::{Domain, DomainSettings, Role};
 use crate::context::NodeContext;
 use crate::context::types::TypeList;
 
-/// How long a timed-out request waits for the server to report what blocked the request.
-const ANSWER_LIMIT: Duration = Duration::from_millis(500);
-
 /// How long credit that was used only once stays cached by default.
 pub(crate) const FIRST_USE_TIME: Duration = Duration::from_secs(2);
 
@@ -35,9 +32,7 @@ pub(crate) struct DomainLimits {
 impl DomainLimits {
     /// Returns domain settings with these limits applied.
     pub(crate) fn settings(self, context: &NodeContext) -> DomainSettings {
-        let owner = Settings::default()
-            .with_incarnation(context.incarnation, &context.name)
-            .with_answer_limit(ANSWER_LIMIT);
+        let owner = Settings::default().with_incarnation(context.incarnation, &context.name);
         let mut settings = DomainSettings::new(&context.name, owner);
         settings.resources_max = self.resources_max.unwrap_or(settings.resources_max);
         settings.debtor_resources_max = self
