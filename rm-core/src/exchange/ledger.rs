@@ -94,17 +94,12 @@ pub struct LedgerLoan<C> {
 /// The holder of a loan that is not associated with a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LoanHolder {
+    /// The loan has been revoked. No process can claim it, so it can only expire.
+    Revoked,
     /// A known process incarnation.
     Party(Incarnation),
     /// The holder is unknown.
     Unknown,
-}
-
-impl LoanHolder {
-    /// Returns a holder that matches no process, so that its loans can only expire.
-    pub fn none() -> Self {
-        Self::Party(Incarnation::default())
-    }
 }
 
 /// The starting state of a root that takes over a resource.

@@ -129,7 +129,7 @@ impl Copies {
     pub(super) fn revoke_semaphore_loans(&mut self) {
         let semaphores = (self.0.iter_mut()).filter(|copy| split_limit(&copy.key.1).is_some());
         let loans = semaphores.flat_map(|copy| &mut copy.loans);
-        loans.for_each(|(loan, _)| loan.lessee = LoanHolder::none());
+        loans.for_each(|(loan, _)| loan.lessee = LoanHolder::Revoked);
     }
 
     /// Sorts the copies by resource, and keeps only the newest copy of each.

@@ -7,7 +7,7 @@ use rm_core::driver::Driver;
 use rm_core::handover::Release;
 use rm_core::handover::pseudo_debtors::PseudoDebtor;
 use rm_core::handover::report::{Report, ReportedLedger};
-use rm_core::id::{Incarnation, PeerId, ResourceKey, TypeId};
+use rm_core::id::{PeerId, ResourceKey, TypeId};
 use rm_core::ledger::LoanHolder;
 use rm_core::runtime::Domain;
 use rm_core::time::Time;
@@ -31,16 +31,19 @@ impl Lender {
     ) {
         // Freeze each debtor's deadline. Later renewals must not extend the loans that have moved.
         let freeze = |peer: PeerId| {
+            let with_session = |Frozen { party, until }| PseudoDebtor {
+                holder: LoanHolder::Party(party),
+                until,
+            };
             // If the debtor is unknown, its loans have expired and are being reclaimed.
-            let ended = Frozen {
-                party: Incarnation::default(),
+            let ended = PseudoDebtor {
+                holder: LoanHolder::Revoked,
                 until: Time::ZERO,
             };
-            self.pseudo_debtors.find(peer).unwrap_or_else(|| {
-                let Frozen { party, until } = frozen(peer).unwrap_or(ended);
-                let holder = LoanHolder::Party(party);
-                PseudoDebtor { holder, until }
-            })
+            self.pseudo_debtors
+                .find(peer)
+                .or_else(|| frozen(peer).map(with_session))
+                .unwrap_or(ended)
         };
         let is_awaited = |peer| self.waits.iter().any(|wait| wait.debtors.contains(&peer));
         Driver::of(domain).give_up(is_mine, &freeze, &mut |key, mut removed| {

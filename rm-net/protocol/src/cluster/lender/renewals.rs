@@ -86,8 +86,8 @@ impl Lender {
         let until = now.after(LeaseTerms::wait(lease));
         self.renewals.floor.until = self.renewals.floor.until.max(until);
 
-        let revoked = LoanHolder::none();
-        for holder in [LoanHolder::Party(debtor), LoanHolder::Unknown, revoked] {
+        let own = LoanHolder::Party(debtor);
+        for holder in [own, LoanHolder::Unknown, LoanHolder::Revoked] {
             self.pseudo_debtors.postpone(now, holder, until);
         }
         self.history.postpone(now, until);

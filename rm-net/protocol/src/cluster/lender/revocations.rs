@@ -40,7 +40,7 @@ impl Revocations {
         let loans = ledger.loans.iter_mut();
         for loan in loans.filter(|loan| loan.lessee != LoanHolder::Unknown) {
             if !self.0.is_empty() && self.0.contains_key(&(key.clone(), Some(loan.id))) {
-                loan.lessee = LoanHolder::none();
+                loan.lessee = LoanHolder::Revoked;
             }
         }
     }

@@ -173,7 +173,7 @@ impl Lender {
             let end = |(loan, &left): (&LedgerLoan<_>, &Duration)| match loan.lessee {
                 LoanHolder::Unknown if left.is_zero() => now,
                 LoanHolder::Unknown => now.after(LeaseTerms::wait(left)),
-                LoanHolder::Party(_) => until,
+                LoanHolder::Party(_) | LoanHolder::Revoked => until,
             };
             let ends = (saved.book.loans.iter().zip(&saved.remaining))
                 .map(end)
