@@ -82,8 +82,8 @@ pub struct LedgerLoan<C> {
     pub lessee: LoanHolder,
     /// The lent credit, which is never empty.
     pub credit: C,
-    /// The ID of the loan.
-    pub id: LoanId,
+    /// The ID of the loan. A loan that stands for a [lost ledger](Opening::unknown) has none.
+    pub id: Option<LoanId>,
     /// Whether a grant is known to have opened the loan. Otherwise a claim may have opened it, and
     /// the debtor may still use an earlier ID.
     pub is_granted: bool,
@@ -133,8 +133,8 @@ pub struct Inherited<C> {
     pub lessee: LoanHolder,
     /// The lent credit.
     pub credit: C,
-    /// The ID of the loan in the previous root's ledger.
-    pub id: LoanId,
+    /// The ID of the loan in the previous root's ledger, if it has one.
+    pub id: Option<LoanId>,
     /// See [`LedgerLoan::is_granted`].
     pub is_granted: bool,
     /// The upper limit of the fencing tokens issued under this loan.
@@ -161,12 +161,11 @@ impl<C: Credit> Opening<C> {
     /// until all their leases have expired.
     #[must_use]
     pub fn unknown(peer: PeerId, capital: C) -> Self {
-        let id = LoanId::default();
         let unknown = Inherited {
             peer,
             lessee: LoanHolder::Unknown,
             credit: capital,
-            id,
+            id: None,
             is_granted: false,
             limit: 0,
         };

@@ -93,7 +93,7 @@ fn opening(random: &mut Random) -> Opening<RwCredit> {
             peer: PeerId(ABSENT + peer),
             lessee: random.pick(&loan_holders),
             credit: random.credit(),
-            id: LoanId::default(),
+            id: Some(LoanId::default()),
             is_granted: peer == 0,
             limit: random.fence(),
         });

@@ -55,7 +55,7 @@ pub(super) fn opening(units: u64) -> Opening<Units> {
             peer: ABSENT,
             lessee: LoanHolder::Party(incarnation(DEBTOR)),
             credit: Units(units),
-            id: OLD,
+            id: Some(OLD),
             is_granted: false,
             limit: 100,
         }],
@@ -237,7 +237,7 @@ fn claim_beyond_ledger_entry_is_taken_from_unknown_debtors() {
         peer: UNKNOWN,
         lessee: LoanHolder::Unknown,
         credit: Units(4),
-        id: LoanId::default(),
+        id: None,
         is_granted: false,
         limit: 0,
     });
@@ -498,14 +498,14 @@ fn exported_ledger_lists_every_loan_and_restores_the_state() {
     let of_other = LedgerLoan {
         lessee: LoanHolder::Party(incarnation(OTHER)),
         credit: Units(2),
-        id,
+        id: Some(id),
         is_granted: true,
         limit,
     };
     let of_absent = LedgerLoan {
         lessee: LoanHolder::Party(incarnation(DEBTOR)),
         credit: Units(3),
-        id: OLD,
+        id: Some(OLD),
         is_granted: false,
         limit: 100,
     };

@@ -488,7 +488,7 @@ fn collapse<C: Credit>(ledger: &mut Ledger<C>, until: &mut Vec<Time>, capital: &
     ledger.loans.push(LedgerLoan {
         lessee: LoanHolder::Unknown,
         credit: if fits(&lent) { lent } else { capital.clone() },
-        id: ledger.last_loan,
+        id: Some(ledger.last_loan),
         is_granted: false,
         limit: loans.iter().map(|loan| loan.limit).max().unwrap_or(0),
     });

@@ -34,12 +34,12 @@ impl Revocations {
 
     /// Makes the revoked loans of `ledger` impossible to claim.
     ///
-    /// All unknown loans have the same ID, so a record may refer to an earlier one. They need no
-    /// change here, because the owner already renames an unknown loan when it revokes that loan.
+    /// An unknown loan has no ID, or shares that of a loan which was merged into it. It needs no
+    /// change here, because the owner already changes its holder when it revokes that loan.
     pub(super) fn apply(&self, key: &Key, ledger: &mut Ledger<Opaque>) {
         let loans = ledger.loans.iter_mut();
         for loan in loans.filter(|loan| loan.lessee != LoanHolder::Unknown) {
-            if !self.0.is_empty() && self.0.contains_key(&(key.clone(), Some(loan.id))) {
+            if !self.0.is_empty() && self.0.contains_key(&(key.clone(), loan.id)) {
                 loan.lessee = LoanHolder::Revoked;
             }
         }
