@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::credit::Units;
-use rm_core::handover::report::{Report, ReportedPast};
+use rm_core::handover::report::{Report, ReportedMissing, ReportedPast};
 use rm_core::handover::summary::NameSummary;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Acquire, Ask, Domain};
@@ -192,11 +192,11 @@ fn read_after_handover(change: impl FnOnce(&mut Report)) -> Result<u128, Counter
         past: vec![ReportedPast {
             is_listed: false,
             view: view(9, vec![old.clone()]),
-            remaining: Some(Duration::ZERO),
+            missing: Some(ReportedMissing::Free(BTreeSet::new())),
             unclaimed: NameSummary::default(),
-            doubted_types: BTreeSet::new(),
         }],
         books: Vec::new(),
+        release: rm_core::handover::Release::CURRENT,
         renewals: Some(rm_core::handover::report::ReportedRenewals {
             floor: Duration::ZERO,
             pause: Duration::ZERO,
@@ -212,8 +212,7 @@ fn read_after_handover(change: impl FnOnce(&mut Report)) -> Result<u128, Counter
 fn handover_marks_counters_stale_only_if_a_counter_was_lost() {
     let doubting = |type_id| {
         read_after_handover(|report| {
-            report.past[0].remaining = Some(Duration::from_nanos(1));
-            report.past[0].doubted_types = [type_id].into();
+            report.past[0].missing = Some(ReportedMissing::Free([type_id].into()));
         })
     };
     assert_eq!(doubting(DlmType::ID).unwrap(), 0);

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 pub use self::floor::Floor;
 use super::pseudo_debtors::PseudoDebtors;
-use super::report::{DOUBTED_TYPES_MAX, ReportedHistory, ReportedPast};
+use super::report::{DOUBTED_TYPES_MAX, ReportedHistory, ReportedMissing, ReportedPast};
 use super::summary::NameSummary;
 use super::unclaimed::UnclaimedLoans;
 use crate::id::{PeerId, ResourceKey, TypeId};
@@ -43,9 +43,9 @@ mod withheld;
 /// Maximum number of past views that a member retains.
 pub const PAST_MAX: usize = 8;
 
-/// The nominal wait that a member reports when all loans have expired but the values stored in
-/// resources may have been lost. Reporting zero would mean that no value was lost.
-const DOUBT: Duration = Duration::from_nanos(1);
+/// A loan that ends within this time is reported as expired. The receiver of such a report waits
+/// this long.
+const EXPIRY_PRECISION: Duration = Duration::from_nanos(1);
 
 /// Whether this member is the root of a resource and, if so, whether it is ready to lend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -307,7 +307,7 @@ impl History {
             .iter()
             .flat_map(|ReportedHistory { member, past, .. }| {
                 let views = past.iter();
-                views.map(|past| (*member, &past.view, past.remaining.is_some()))
+                views.map(|past| (*member, &past.view, past.missing.is_some()))
             });
         let adoptions = others.chain(own);
 
@@ -367,17 +367,13 @@ impl History {
     pub fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> Vec<ReportedPast> {
         let reported = self.past.iter().map(|past| {
             let activation = past.activation.as_ref();
-            let (remaining, types) = activation
-                .map(|activation| activation.reported(now, doubted))
-                .unzip();
             let names = activation.map(|activation| activation.unclaimed_elsewhere.names(now));
             ReportedPast {
                 view: Arc::clone(&past.view),
-                remaining,
+                missing: activation.map(|activation| activation.reported(now, doubted)),
                 unclaimed: names.unwrap_or_default(),
                 is_listed: activation
                     .is_some_and(|activation| activation.unclaimed_elsewhere.are_listed(now)),
-                doubted_types: types.unwrap_or_default(),
             }
         });
         reported.collect()
@@ -428,17 +424,18 @@ impl Activation {
         }
     }
 
-    /// Returns the `remaining` and `doubted_types` fields of the [`ReportedPast`] that describes
-    /// this activated view to other members.
-    fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> (Duration, BTreeSet<TypeId>) {
+    /// Returns what other members must assume about this view's resources that have no ledger.
+    fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> ReportedMissing {
         let types = &self.doubted_types | doubted;
-        if self.has_doubts() || types.len() > DOUBTED_TYPES_MAX {
-            let remaining = self.unclaimed_elsewhere.remaining(now);
-            (remaining.max(DOUBT), BTreeSet::new())
-        } else if types.is_empty() {
-            (Duration::ZERO, types)
+        if !self.has_doubts() && types.len() <= DOUBTED_TYPES_MAX {
+            return ReportedMissing::Free(types);
+        }
+
+        let remaining = self.unclaimed_elsewhere.remaining(now);
+        if remaining > EXPIRY_PRECISION {
+            ReportedMissing::Lent(remaining)
         } else {
-            (DOUBT, types)
+            ReportedMissing::Doubtful
         }
     }
 
@@ -459,15 +456,17 @@ impl MemberHistory {
         lent_until: &mut impl FnMut(Time, NameSummary) -> MissingLedger,
         listed: &mut Vec<PeerId>,
     ) -> Self {
-        let doubted_types = reported.past.iter().flat_map(|past| &past.doubted_types);
-        let doubted_types = doubted_types.copied().collect();
-
+        let mut doubted_types = BTreeSet::new();
         let past = reported.past.into_iter().map(|past| {
-            let is_by_type = !past.doubted_types.is_empty();
-            let missing = past.remaining.map(|remaining| {
-                if remaining.is_zero() || (is_by_type && remaining == DOUBT) {
-                    return MissingLedger::Free;
-                }
+            let missing = past.missing.map(|missing| {
+                let remaining = match missing {
+                    ReportedMissing::Free(types) => {
+                        doubted_types.extend(types);
+                        return MissingLedger::Free;
+                    }
+                    ReportedMissing::Doubtful => None,
+                    ReportedMissing::Lent(remaining) => Some(remaining),
+                };
                 let (until, names) = floor.apply(reported.arrived, remaining, past.unclaimed);
                 let missing = lent_until(until, names);
 

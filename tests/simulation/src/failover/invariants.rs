@@ -313,7 +313,7 @@ pub(super) fn words(body: &Body) -> String {
                 )
             };
             let ledgers: String = report.books.iter().map(ledger).collect();
-            let past = report.past.iter().map(|it| (it.view.epoch(), it.remaining));
+            let past = report.past.iter().map(|it| (it.view.epoch(), &it.missing));
             let past: Vec<_> = past.collect();
             format!(
                 "Report {} by {}: {past:?}{ledgers}",

@@ -3,7 +3,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use super::{DOUBT, History, MissingLedger};
+use super::{EXPIRY_PRECISION, History, MissingLedger};
 use crate::handover::pseudo_debtors::postponed;
 use crate::handover::summary::NameSummary;
 use crate::lease::LeaseTerms;
@@ -22,17 +22,18 @@ pub struct Floor {
 
 impl Floor {
     /// Returns the expiry and the names of the unknown loans that a report has described.
+    /// `remaining` is `None` if the reporter considers them expired.
     pub(super) fn apply(
         self,
         arrived: Time,
-        remaining: Duration,
+        remaining: Option<Duration>,
         names: NameSummary,
     ) -> (Time, NameSummary) {
         // A reported duration counts from the report's arrival, so a delay only lengthens the wait.
-        let until = arrived.after(LeaseTerms::wait(remaining));
+        let until = arrived.after(LeaseTerms::wait(remaining.unwrap_or(EXPIRY_PRECISION)));
         if self.predates_view {
             (until.max(self.until), NameSummary::everything())
-        } else if remaining > DOUBT {
+        } else if remaining.is_some() {
             (until.max(self.until), names)
         } else {
             (until, names)

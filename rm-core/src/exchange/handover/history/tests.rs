@@ -270,10 +270,9 @@ fn active_member_stays_active_across_skipped_views() {
 fn unopened(views: &[&Arc<View>]) -> Vec<ReportedPast> {
     let reports = views.iter().map(|&view| ReportedPast {
         view: Arc::clone(view),
-        remaining: None,
+        missing: None,
         unclaimed: NameSummary::default(),
         is_listed: false,
-        doubted_types: BTreeSet::new(),
     });
     reports.collect()
 }
@@ -384,5 +383,8 @@ fn rootless_view_does_not_cover_resources_of_departed_member() {
         &mut pseudo_debtors,
     );
     let reported = c.reported(at(1), &BTreeSet::new());
-    assert!(reported[0].remaining >= Some(L), "{reported:?}");
+    assert!(
+        matches!(reported[0].missing, Some(ReportedMissing::Lent(left)) if left >= L),
+        "{reported:?}"
+    );
 }
