@@ -43,8 +43,19 @@ pub struct Ledger<C> {
     pub classes: Classes,
     /// Up to [`LEDGER_WAITING_MAX`] waiting requests of debtors, oldest first.
     pub waiting: Vec<Order>,
-    /// The digest of the capital that the root assumed. Set for custom types.
-    pub capital_digest: Option<u128>,
+    /// The digest of the capital that the root assumed. Set for custom types, and if the capital is
+    /// omitted.
+    pub capital_digest: Option<CapitalDigest>,
+}
+
+/// The digest of the capital in a [`Ledger`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum CapitalDigest {
+    /// The loans are parts of the capital with this digest.
+    Assumed(u128),
+    /// The only loan has an unknown holder, and covers the whole capital with this digest. Its
+    /// credit is too large for a ledger, and is omitted.
+    Omitted(u128),
 }
 
 impl<C> Ledger<C> {

@@ -17,7 +17,7 @@ use crate::handover::history::{History, MissingLedger, RootStatus};
 use crate::handover::report::{LEDGER_LOANS_MAX, PART_BYTES};
 use crate::handover::summary::NameSummary;
 use crate::id::{PeerId, ResourceKey, TypeId};
-use crate::ledger::{Ledger, LedgerLoan, LoanHolder, Opening};
+use crate::ledger::{CapitalDigest, Ledger, LedgerLoan, LoanHolder, Opening};
 use crate::message::CREDIT_BYTES_MAX;
 use crate::owner::{CompactOwner, Owner};
 use crate::resource::{FIRST_CUSTOM_ID, ResourceType};
@@ -249,16 +249,21 @@ impl<T: ResourceType> LenderTable for Table<T> {
     ) -> bool {
         let capital = self.capital(key);
 
-        // Loans that were made under another capital say nothing about the free credit.
-        let differs = |digest| digest != Opaque::of(&capital).digest();
-        let is_foreign = !ledger.loans.is_empty() && ledger.capital_digest.is_some_and(differs);
+        let is_usable = match ledger.capital_digest {
+            // Loans that were made under another capital say nothing about the free credit.
+            Some(CapitalDigest::Assumed(digest)) => {
+                ledger.loans.is_empty() || digest == Opaque::of(&capital).digest()
+            }
+            Some(CapitalDigest::Omitted(_)) => false,
+            None => true,
+        };
 
         let mut peers = peers.iter().copied();
         let decoded = ledger
             .try_map(|credit| credit.read::<T::Credit>())
             .map(|ledger| Opening::from_ledger(ledger, |_| peers.next().unwrap_or(unknown)))
             .ok()
-            .filter(|opening| !is_foreign && opening.is_sound(&capital));
+            .filter(|opening| is_usable && opening.is_sound(&capital));
         let is_readable = decoded.is_some();
 
         // Without a usable ledger, any of the credit may be in use, so none of it is free.
@@ -440,7 +445,8 @@ fn ledger_of<T: ResourceType>(owner: &Owner<T>, freeze: &FreezeLoans<'_>) -> Opt
 
     // The successor may define a custom type with another capital. The digest reveals that.
     let (type_id, _) = T::identity(capital);
-    ledger.capital_digest = (type_id >= FIRST_CUSTOM_ID).then(|| Opaque::of(capital).digest());
+    ledger.capital_digest =
+        (type_id >= FIRST_CUSTOM_ID).then(|| CapitalDigest::Assumed(Opaque::of(capital).digest()));
     omit_large_capital(&mut ledger);
     Some(RemovedLedger {
         ledger,
@@ -450,13 +456,12 @@ fn ledger_of<T: ResourceType>(owner: &Owner<T>, freeze: &FreezeLoans<'_>) -> Opt
 }
 
 /// Omits the credit of a [merged](collapse) loan that covers a capital too large for a ledger. The
-/// digest then differs, so the successor also assumes that the whole capital is lent.
+/// successor then also assumes that the whole capital is lent.
 fn omit_large_capital(ledger: &mut Ledger<Opaque>) {
     if let [loan] = &mut ledger.loans[..]
         && loan.credit.0.len() > CREDIT_BYTES_MAX
     {
-        let wrong_digest = !loan.credit.digest();
-        ledger.capital_digest = Some(wrong_digest);
+        ledger.capital_digest = Some(CapitalDigest::Omitted(loan.credit.digest()));
         loan.credit.0.clear();
     }
 }
