@@ -75,7 +75,7 @@ impl<T: ResourceType> Owner<T> {
     ) -> bool {
         let is_plain = match request.requester {
             Requester::Debtor(..) | Requester::Local(_) => request.order.class == Class::New,
-            Requester::Convert(_) | Requester::Prefetch => false,
+            Requester::Convert(_) | Requester::Prefetch | Requester::TotalRecall => false,
         };
         is_plain
             && T::LENDING == Lending::Loaned

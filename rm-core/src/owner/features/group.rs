@@ -33,7 +33,10 @@ impl<T: ResourceType> Owner<T> {
     ) -> T::Credit {
         let own = match requester {
             Requester::Convert(token) => self.holds.get(token),
-            Requester::Debtor(..) | Requester::Local(_) | Requester::Prefetch => None,
+            Requester::Debtor(..)
+            | Requester::Local(_)
+            | Requester::Prefetch
+            | Requester::TotalRecall => None,
         };
         match (own.and_then(|hold| hold.group()).or(group), own) {
             (Some(group), _) => self.held_by(group),
@@ -46,7 +49,10 @@ impl<T: ResourceType> Owner<T> {
     pub(in crate::owner) fn group_of(&self, request: &Waiting<T::Level>) -> Option<GroupId> {
         match request.requester {
             Requester::Convert(token) => self.holds.get(token)?.group(),
-            Requester::Debtor(..) | Requester::Local(_) | Requester::Prefetch => request.group,
+            Requester::Debtor(..)
+            | Requester::Local(_)
+            | Requester::Prefetch
+            | Requester::TotalRecall => request.group,
         }
     }
 
