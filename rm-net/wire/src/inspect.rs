@@ -5,15 +5,18 @@
 
 use rm_core::id::{NodeId, Order, ResourceKey, TypeId};
 use rm_core::inspect::{
-    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, HoldQuery, LIST_MAX, NodeRole, NodeState,
-    Query, ResourceView, StatusView, Summary,
+    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, LIST_MAX, NodeRole, NodeState, Query,
+    ResourceView, StatusView, Summary,
 };
 use rm_core::modes::{ModeTable, TYPES_MAX, TypeDescription};
-use rm_protocol::session::packet::Body;
+use rm_protocol::session::packet::{Body, HolderQuery, HolderScope, Holders};
 
 use super::enums::WireEnum as _;
 use super::limits::{self, COUNTERS_MAX, NAME_BYTES_MAX};
 use super::{WireError, generated as pb, members, message_in, message_out, top, try_map};
+
+/// The value of `Inspect.hold` that asks the root for its holders. No hold has this token.
+const AT_ROOT: u64 = 0;
 
 const ROOTS_QUERY: pb::inspect::Query = pb::inspect::Query::Members(pb::MembersQuery {
     accepts_partial: true,
@@ -51,7 +54,7 @@ fn show_out(type_id: TypeId, key: &ResourceKey) -> pb::ShowQuery {
     }
 }
 
-/// Wraps `query` without the fields that turn it into a hold check or a writer query.
+/// Wraps `query` without the fields that turn it into a [`HolderQuery`].
 const fn plain_query(id: u64, query: Option<pb::inspect::Query>) -> pb::Inspect {
     pb::Inspect {
         id,
@@ -61,26 +64,19 @@ const fn plain_query(id: u64, query: Option<pb::inspect::Query>) -> pb::Inspect 
     }
 }
 
-pub(super) fn hold_query_out(id: u64, query: &HoldQuery) -> Result<pb::Inspect, WireError> {
-    let (type_id, key) = (query.type_id, query.key.clone());
-    Ok(pb::Inspect {
-        hold: Some(query.token),
-        ..query_out(id, &Query::Show { type_id, key })?
-    })
-}
-
-pub(super) fn writer_query_out(
-    id: u64,
-    type_id: TypeId,
-    key: &ResourceKey,
-    is_for_root: bool,
-) -> Result<pb::Inspect, WireError> {
-    let key = key.clone();
-    Ok(pb::Inspect {
-        hold: is_for_root.then_some(0),
-        only_writer: true,
-        ..query_out(id, &Query::Show { type_id, key })?
-    })
+pub(super) fn holder_query_out(id: u64, query: &HolderQuery) -> pb::Inspect {
+    let (hold, holders) = match query.scope {
+        HolderScope::Hold(token) => (Some(token), Holders::All),
+        HolderScope::AtRoot(holders) => (Some(AT_ROOT), holders),
+        HolderScope::Below(holders) => (None, holders),
+    };
+    let show = show_out(query.type_id, &query.key);
+    pb::Inspect {
+        id,
+        hold,
+        only_writer: holders == Holders::Writer,
+        query: Some(pb::inspect::Query::Show(show)),
+    }
 }
 
 pub(super) const fn roots_query_out(id: u64) -> pb::Inspect {
@@ -95,22 +91,22 @@ pub(super) fn inspect_in(question: pb::Inspect) -> Result<Body, WireError> {
     if question.query == Some(ROOTS_QUERY) {
         return Ok(Body::FindRoots { id });
     }
-    Ok(match (query_in(question.query)?, question.hold) {
-        (Query::Show { type_id, key }, hold @ (None | Some(0))) if question.only_writer => {
-            Body::FindWriter {
-                id,
+
+    let scope = match (question.hold, question.only_writer) {
+        (Some(AT_ROOT), false) => Some(HolderScope::AtRoot(Holders::All)),
+        (Some(AT_ROOT), true) => Some(HolderScope::AtRoot(Holders::Writer)),
+        (Some(token), _) => Some(HolderScope::Hold(token)),
+        (None, true) => Some(HolderScope::Below(Holders::Writer)),
+        (None, false) => None,
+    };
+    Ok(match (query_in(question.query)?, scope) {
+        (Query::Show { type_id, key }, Some(scope)) => {
+            let query = HolderQuery {
                 type_id,
                 key,
-                is_for_root: hold.is_some(),
-            }
-        }
-        (Query::Show { type_id, key }, Some(token)) => {
-            let query = HoldQuery {
-                type_id,
-                key,
-                token,
+                scope,
             };
-            Body::CheckHold { id, query }
+            Body::FindHolders { id, query }
         }
         (query, _) => Body::Inspect { id, query },
     })

@@ -225,11 +225,10 @@ const fn is_out_of_band(body: &Body) -> bool {
         body,
         Body::Command { .. }
             | Body::Inspect { .. }
-            | Body::CheckHold { .. }
+            | Body::FindHolders { .. }
             | Body::Inspected { .. }
             | Body::ListTypes { .. }
             | Body::FindRoots { .. }
-            | Body::FindWriter { .. }
             | Body::Look(_)
             | Body::Report(_)
             | Body::RenewOrphans(_)

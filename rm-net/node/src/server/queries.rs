@@ -17,7 +17,7 @@ use rm_core::inspect::{
 use rm_core::policy::Decision;
 use rm_core::runtime::{Domain, Host as _, WeakDomain};
 use rm_process::Unpoisoned as _;
-use rm_protocol::session::packet::Body;
+use rm_protocol::session::packet::{Body, Holders};
 
 use self::merge::PartialAnswer;
 use self::round::Round;
@@ -25,7 +25,6 @@ use self::via::Reporter;
 use super::Server;
 use super::access::CallerRole;
 use crate::context::BEFORE_RESTART;
-use crate::context::observations::Holders;
 use crate::error::InspectError;
 use crate::peer::Peer;
 
@@ -77,8 +76,8 @@ impl Server {
         });
     }
 
-    /// Answers a creditor's [`Body::FindWriter`].
-    pub(crate) fn on_writer_query(
+    /// Answers a creditor's query for the [writer](Holders::Writer).
+    pub(super) fn on_writer_query(
         self: &Arc<Self>,
         peer: &Arc<Peer>,
         id: u64,

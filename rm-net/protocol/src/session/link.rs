@@ -399,11 +399,10 @@ macro_rules! driver_packet {
         Body::Command { .. }
             | Body::Commanded { .. }
             | Body::Inspect { .. }
-            | Body::CheckHold { .. }
+            | Body::FindHolders { .. }
             | Body::Inspected { .. }
             | Body::ListTypes { .. }
             | Body::FindRoots { .. }
-            | Body::FindWriter { .. }
             | Body::Look(_)
             | Body::Types { .. }
             | Body::Report(_)

@@ -72,7 +72,7 @@ impl Body {
     pub fn yields_to_renewals(&self) -> bool {
         match self {
             Self::Data { .. } => !self.revokes(),
-            Self::CheckHold { .. }
+            Self::FindHolders { .. }
             | Self::ClaimsSaid { .. }
             | Self::Command { .. }
             | Self::Commanded { .. }
@@ -80,7 +80,6 @@ impl Body {
             | Self::Inspected { .. }
             | Self::ListTypes { .. }
             | Self::FindRoots { .. }
-            | Self::FindWriter { .. }
             | Self::Look(_)
             | Self::Types { .. }
             | Self::RenewOrphans(_)

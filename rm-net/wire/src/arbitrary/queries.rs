@@ -1,6 +1,7 @@
 //! Strategies for queries and their responses.
 
 use rm_core::modes::{ModeDescription, ModeTable, TypeDescription};
+use rm_protocol::session::packet::{HolderQuery, HolderScope, Holders};
 
 use super::*;
 
@@ -182,14 +183,21 @@ pub(super) fn about_types() -> impl Strategy<Value = Body> {
     prop_oneof![
         any::<u64>().prop_map(|id| Body::ListTypes { id }),
         any::<u64>().prop_map(|id| Body::FindRoots { id }),
-        (any::<(u64, u32, bool)>(), key()).prop_map(|((id, type_id, is_for_root), key)| {
-            Body::FindWriter {
-                id,
-                type_id: TypeId(type_id),
-                key,
-                is_for_root,
-            }
-        }),
+        (any::<u64>(), holder_query()).prop_map(|(id, query)| Body::FindHolders { id, query }),
         (any::<u64>(), vec(one, 0..3)).prop_map(|(id, types)| Body::Types { id, types }),
     ]
+}
+
+fn holder_query() -> impl Strategy<Value = HolderQuery> {
+    let scope = prop_oneof![
+        (1..=u64::MAX).prop_map(HolderScope::Hold),
+        Just(HolderScope::AtRoot(Holders::All)),
+        Just(HolderScope::AtRoot(Holders::Writer)),
+        Just(HolderScope::Below(Holders::Writer)),
+    ];
+    (any::<u32>(), key(), scope).prop_map(|(type_id, key, scope)| HolderQuery {
+        type_id: TypeId(type_id),
+        key,
+        scope,
+    })
 }

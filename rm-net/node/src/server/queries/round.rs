@@ -11,10 +11,9 @@ use std::time::Duration;
 use rm_core::inspect::{Answer, Query, ResourceView};
 use rm_core::runtime::Host as _;
 use rm_core::time::Time;
-use rm_protocol::session::packet::Body;
+use rm_protocol::session::packet::{Body, HolderQuery, HolderScope, Holders};
 
 use crate::context::NodeContext;
-use crate::context::observations::Holders;
 use crate::error::InspectError;
 use crate::peer::Peer;
 use crate::sys::task::TaskSet;
@@ -75,19 +74,12 @@ impl<'a> Round<'a> {
         };
 
         for index in 0..peers.len() {
-            let (type_id, key) = (view.type_id, view.key.clone());
-            let question = move |id| match holders {
-                Holders::All => Body::Inspect {
-                    id,
-                    query: Query::Show { type_id, key },
-                },
-                Holders::Writer => Body::FindWriter {
-                    id,
-                    type_id,
-                    key,
-                    is_for_root: false,
-                },
+            let query = HolderQuery {
+                type_id: view.type_id,
+                key: view.key.clone(),
+                scope: HolderScope::Below(holders),
             };
+            let question = move |id| Body::FindHolders { id, query };
             round.send(index, question, Response::Answer);
         }
         round
