@@ -7,7 +7,7 @@ use rm_core::id::ResourceKey;
 use rm_core::message::Message;
 use rm_core::view::{Member, MemberState, View};
 use rm_net::{Client, ClientBuilder, Node};
-use rm_protocol::session::packet::{Body, Hello, Release};
+use rm_protocol::session::packet::{Body, Hello, RefuseCode, Release};
 use rm_test_support::net::{Cluster, RW, Raw, all, grant, hello, item, until, welcome, within};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -72,6 +72,21 @@ async fn client_and_server_state_their_release() {
         _ => None,
     });
     assert_eq!(release.await, Release::CURRENT);
+}
+
+#[tokio::test]
+async fn older_client_is_refused_with_the_upgrade_step() {
+    let cluster = Cluster::start().await;
+    let mut client = Raw::connect(&cluster.endpoint).await;
+    let hello = Hello {
+        release: Release::default(),
+        ..hello(b"old")
+    };
+    client.say(Body::Hello(hello)).await;
+
+    let (code, text) = client.refusal().await;
+    assert_eq!(code, RefuseCode::Version);
+    assert!(text.contains("upgrade it to 0.2.0"), "{text}");
 }
 
 #[tokio::test]

@@ -1,12 +1,13 @@
-//! Tests of object server faults: copied and deleted databases, failing disks, and addresses that
-//! belong to another server.
+//! Tests of object server faults: copied and deleted databases, failing disks, addresses that belong
+//! to another server, and unsupported clients.
 
 use std::future::IntoFuture as _;
 use std::time::Duration;
 
 use rm_net::objects::{CommitError, TransactionOutcome};
 use rm_net::{Client, Node};
-use rm_test_support::net::{connect, until_async};
+use rm_protocol::session::packet::{Body, Hello, RefuseCode, Release};
+use rm_test_support::net::{Raw, connect, hello, until_async};
 use rm_test_support::proxy::Cable;
 
 use crate::servers::{ObjectServers, Proxied, address, block_database_writes};
@@ -219,4 +220,25 @@ async fn snapshot_from_an_unresponsive_server_is_unavailable() {
         matches!(read, Err(CommitError::Unavailable { .. })),
         "{read:?}"
     );
+}
+
+#[tokio::test]
+async fn older_client_is_refused_with_the_upgrade_step() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = Node::builder()
+        .name("n1")
+        .listen("127.0.0.1:0")
+        .data_dir(dir.path())
+        .objects();
+    let server = server.start().await.expect("started");
+    let mut client = Raw::connect(&server.local_addr().expect("it listens").to_string()).await;
+    let hello = Hello {
+        release: Release::default(),
+        ..hello(b"objects@old")
+    };
+    client.say(Body::Hello(hello)).await;
+
+    let (code, text) = client.refusal().await;
+    assert_eq!(code, RefuseCode::Version);
+    assert!(text.contains("upgrade it to 0.2.0"), "{text}");
 }
