@@ -86,8 +86,10 @@ impl DebtorSession {
             return self.end(EndReason::Misbehaved(Misbehaviour::WrongSession), fx);
         }
 
-        // An agent keeps its incarnation if it is rolled back.
-        if let Some(refusal) = welcome.unsupported_release() {
+        // An agent keeps its incarnation if it is rolled back. An upgraded agent repeats its saved
+        // welcome, so a release that this session has already accepted proves nothing.
+        let has_changed = welcome.release != live.welcome.release;
+        if let Some(refusal) = welcome.unsupported_release().filter(|_| has_changed) {
             return self.end(EndReason::Refused(refusal), fx);
         }
 
