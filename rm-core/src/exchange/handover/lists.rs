@@ -15,8 +15,7 @@
 //! * A list belongs to one view. Successors use the lists of the immediately preceding view, and
 //!   only if exactly one member has left and all others have reported their copies. The member that
 //!   acknowledged an entry is then among those that reported.
-//! * Successors take the union of their copies. A member of a release without summaries sends and
-//!   reports entries that cover every name.
+//! * Successors take the union of their copies.
 
 #![expect(
     clippy::exhaustive_structs,

@@ -4,9 +4,7 @@
 //! A client names its server's registration in every `Hello`, and the packet carries the client's
 //! epoch. A different registration is normal after a restart. It reveals another service if the
 //! data directory was empty, or if the client's epoch is newer than the server's.
-//!
-//! An equal epoch is weaker evidence. A client of 0.1.6 that is just adopting this server's view
-//! can send the new epoch together with the old registration.
+//! An equal epoch counts only if the registration cannot belong to a predecessor.
 
 use std::io;
 use std::sync::{Arc, Weak};

@@ -88,8 +88,8 @@ fn value_is_discarded_with_the_last_lock() {
 fn null_lock_on_a_host_with_other_rules_keeps_the_value() {
     let (mut hosts, one, other) = two_hosts();
     hosts.add_native_host();
-    let old = hosts.spaces[2].session(3);
-    hold(&mut hosts, &old, Nl);
+    let native = hosts.spaces[2].session(3);
+    hold(&mut hosts, &native, Nl);
     write_and_unlock(&mut hosts, &one);
     assert_eq!(read(&mut hosts, &other), b"v");
 }

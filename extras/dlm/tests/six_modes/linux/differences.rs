@@ -11,7 +11,8 @@
 //!   same credit from a holder in CW or PR.
 //! - Recalls are sent immediately. Recalls, credit and values arrive separately.
 //! - A downgrade sends no message.
-//! - An unresponsive or older agent may have an NL lock, and an older agent keeps its own order.
+//! - An unresponsive agent may have an NL lock. So may a host with the native rules, which also
+//!   keeps its own order.
 //! - Leases replace corosync and fencing, and membership in a lockspace is a lock.
 //! - Agents have no devices and no connections to each other.
 //! - Calls, callbacks, wakeups and the kill switch each need a descriptor. A call must finish its

@@ -83,7 +83,7 @@ impl Hosts {
         hosts
     }
 
-    /// Adds a host with the native rules, which the agents of earlier releases follow.
+    /// Adds a host with the native rules.
     pub(super) fn add_native_host(&mut self) {
         let domain = self.add_domain(Role::Debtor);
         self.join(Manager::new(domain, self.spawner()));
