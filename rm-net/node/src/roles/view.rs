@@ -19,6 +19,7 @@ use super::error::{RoleError, SEPARATOR, check_name};
 use super::requests::{acquire, check_retry, outage};
 use super::tasks::{RETRY_PAUSE, Task};
 use crate::client::Client;
+use crate::sys::backoff::Backoff;
 
 /// The label of a watcher's requests.
 const WATCHER: &str = "watcher";
@@ -152,7 +153,7 @@ impl Follower {
     async fn follow(&self) -> Result<Infallible, AcquireError> {
         let bell = self.client.rw_lock(bell_name(&self.seat));
         let mut departed = None;
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         loop {
             let found = match bell.try_read_owned().label(WATCHER).await {
                 Ok(guard) => self.wait_for_arrival(guard).await,
@@ -169,12 +170,9 @@ impl Follower {
                 Some(holder) => {
                     departed = Some(holder.peer.fence);
                     self.wait_for_departure(holder).await?;
-                    backoff = BACKOFF_MIN;
+                    backoff.reset();
                 }
-                None => {
-                    sleep(backoff).await;
-                    backoff = BACKOFF_MAX.min(2 * backoff);
-                }
+                None => sleep(backoff.next_exact_pause()).await,
             }
         }
     }

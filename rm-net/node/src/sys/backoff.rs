@@ -30,7 +30,6 @@ impl Backoff {
     }
 
     /// Like [`next_pause`](Self::next_pause), but without jitter.
-    #[cfg(feature = "txn")]
     pub(crate) fn next_exact_pause(&mut self) -> Duration {
         let pause = self.next;
         self.continue_after(pause);
