@@ -4,7 +4,7 @@
 
   <groupId>org.example.rm</groupId>
   <artifactId>rmlock</artifactId>
-  <version>0.2.0</version>
+  <version>0.3.0</version>
   <name>rmlock</name>
   <description>Fair distributed locks with fencing tokens, through the host's rm agent</description>
   <url>https://example.org/rm</url>

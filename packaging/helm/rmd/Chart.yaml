@@ -2,8 +2,8 @@ apiVersion: v2
 name: rmd
 description: A distributed lock service of three members, each with etcd in its pod
 type: application
-version: 0.2.0
-appVersion: 0.2.0
+version: 0.3.0
+appVersion: 0.3.0
 home: https://example.org/rm
 annotations:
   image: example.org/rm/rmd
