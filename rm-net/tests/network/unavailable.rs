@@ -100,6 +100,18 @@ impl Chain {
 }
 
 #[tokio::test]
+async fn a_timeout_shorter_than_a_round_trip_gets_a_free_lock() {
+    let cluster = Cluster::start().await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let lock = connect(&proxy.endpoint, "distant").await.rw_lock("x");
+    let one_way = Duration::from_millis(20);
+    proxy.set_delays(one_way, one_way);
+
+    let outcome = lock.write().timeout(one_way / 2).await;
+    assert_eq!(outcome.map(drop), Ok(()));
+}
+
+#[tokio::test]
 async fn a_dead_server_is_unavailable_at_every_depth() {
     let chain = Chain::new().await;
     chain.proxy.set(Cable::Cut);
