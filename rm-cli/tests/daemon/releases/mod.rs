@@ -316,7 +316,7 @@ fn saved_ledgers_are_decoded_without_loss() {
 fn fenced_file_keeps_its_mark_and_its_last_write() {
     let file = FencedFile::new(recorded(V0_2_0, "fenced/data")).expect("a name");
     let mark = file.mark().expect("readable");
-    assert!(mark.admit(107).is_err() && mark.admit(109).is_ok());
+    assert!(mark.admit_write(107).is_err() && mark.admit_write(109).is_ok());
     assert_eq!(
         file.read(105).expect("not stale"),
         Some(b"content\n".to_vec())
