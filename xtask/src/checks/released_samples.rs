@@ -19,12 +19,12 @@ const MANIFEST: &str = "tests/outside/samples.toml";
 
 /// Git pathspecs for the manual, and for the sources of the stable crates' API pages.
 const PAGES: &str = "README.md docs/*.md loom-tests/src rm-cli/src/daemon.rs rm-core/src \
-    rm-dlm/src rm-file/src rm-net/node/src rm-net/src rm-rwlock/src rm-types/src \
-    extras/*.md :!rm-core/src/lease :!rm-core/src/session";
+    extras/dlm/src extras/file/src rm-net/node/src rm-net/src rm-rwlock/src rm-types/src \
+    extras/*.md :!rm-core/src/exchange";
 
 /// Git pathspecs for the example programs that the manual mentions.
-const EXAMPLES: &str = "loom-tests/tests/models/seats.rs rm-net/examples rm-rwlock/examples \
-    rm-types/examples tests/integrations/examples tests/orders/src";
+const EXAMPLES: &str = "extras/dlm/examples loom-tests/tests/models/seats.rs rm-net/examples \
+    rm-rwlock/examples rm-types/examples tests/integrations/examples tests/orders/src";
 
 /// The table `package.metadata` of the [`MANIFEST`].
 #[derive(Debug)]

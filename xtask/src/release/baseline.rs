@@ -8,10 +8,10 @@ use crate::report::Report;
 use crate::workspace::{Workspace, git};
 
 /// The version of the baseline release.
-pub(crate) const VERSION: &str = "0.1.6";
+pub(crate) const VERSION: &str = "0.2.0";
 
 /// The commit of the baseline release.
-pub(crate) const COMMIT: &str = "87b2c61ee77433bb319906ed0cc5fd9a1acb0ee9";
+pub(crate) const COMMIT: &str = "6af937036be2f7f12080b4fdca1d9beb40d7a927";
 
 /// Extracts the baseline's source from git into the build directory, and returns its root.
 ///
