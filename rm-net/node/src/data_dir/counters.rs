@@ -17,6 +17,7 @@
 //! cannot overwrite a newer list either. A directory with two lists has no valid one.
 
 use std::collections::BTreeSet;
+use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -184,17 +185,23 @@ fn header(file: &fs::Metadata) -> String {
 }
 
 fn line(change: &NameChange) -> String {
-    let line = match change {
-        NameChange::Add(name) => format!("+ {}", hex::encode(name.as_bytes())),
-        NameChange::Remove(name) => format!("- {}", hex::encode(name.as_bytes())),
+    let (mut line, name) = match change {
+        NameChange::Add(name) => ("+ ".to_owned(), name),
+        NameChange::Remove(name) => ("- ".to_owned(), name),
     };
+    for byte in name.as_bytes() {
+        // Writing to a `String` cannot fail.
+        let _ = write!(line, "{byte:02x}");
+    }
     let checksum = xxh3_64(line.as_bytes()) >> 32;
     format!("{line} {checksum:08x}\n")
 }
 
 fn parse(text: &str) -> Option<NameChange> {
-    let name = hex::decode(text.split(' ').nth(1)?).ok()?;
-    let name = ResourceKey::new(&name).ok()?;
+    let digits = text.split(' ').nth(1)?;
+    let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+    let name: Option<Vec<u8>> = (0..digits.len()).step_by(2).map(byte).collect();
+    let name = ResourceKey::new(&name?).ok()?;
     let change = if text.starts_with('+') {
         NameChange::Add(name)
     } else {
