@@ -19,6 +19,7 @@ use net::Net;
 use rm_core::id::{Note, Order};
 use rm_core::owner::Precedence;
 use rm_core::runtime::{Acquire, AcquireError, Ask, Handle, Held, LockTransaction, WaitMode};
+use rm_core::testing::{check_domain_settings, thresholds_for};
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLockType};
 
@@ -76,8 +77,12 @@ fn name(lock: usize) -> String {
 
 impl Simulation {
     fn new(seed: u64, is_ordered: bool, drops_probes: bool) -> Self {
+        let net = Net::new(&[0; NODES], seed, |_, settings| {
+            settings.owner.thresholds = thresholds_for(seed);
+            check_domain_settings(settings);
+        });
         let mut simulation = Self {
-            net: Net::new(&[0; NODES], seed, |_, _| {}),
+            net,
             random: fastrand::Rng::with_seed(seed),
             tasks: Vec::new(),
             is_ordered,

@@ -34,6 +34,7 @@ pub mod random;
 #[doc(hidden)]
 pub mod render;
 pub mod script;
+mod settings;
 pub mod simulate;
 pub mod trial;
 pub mod verify;
@@ -42,6 +43,8 @@ use std::any::Any;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
+#[doc(hidden)]
+pub use self::settings::{check_domain_settings, check_owner_settings, thresholds_for};
 use crate::counters::{Counter, VISITS, WORK};
 use crate::id::{Class, Incarnation, Note, Order, ResourceKey, Stamp};
 

@@ -1,6 +1,6 @@
 //! Integration tests of the framework, on domains with fake hosts.
 //!
-//! The modules `bounds` and `scripts` need the feature `testing`. The memory measurement is a
+//! The modules `bounds`, `relay_sim` and `scripts` need the feature `testing`. The memory measurement is a
 //! separate binary because it replaces the global allocator.
 
 // Fixtures.
@@ -22,6 +22,7 @@ mod long_queues;
 mod member_reports;
 mod orphans;
 mod proxies;
+#[cfg(feature = "testing")]
 mod relay_sim;
 #[cfg(feature = "testing")]
 mod scripts;

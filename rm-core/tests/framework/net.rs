@@ -124,11 +124,10 @@ impl Net {
         Self::new(&creditors, 0, |_, _| {})
     }
 
-    /// Creates a tree with the lending policy and the time limits of real nodes.
+    /// Creates a tree with the lending policy of real nodes.
     pub fn realistic(creditors: &[usize], seed: u64) -> Self {
         Self::new(creditors, seed, |_, settings| {
             settings.owner.policy = Policy::default();
-            settings.owner.answer_limit = Duration::from_millis(500);
         })
     }
 

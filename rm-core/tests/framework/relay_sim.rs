@@ -19,9 +19,10 @@ use rm_core::error::LostReason;
 use rm_core::fake::FakeNetwork;
 use rm_core::id::{Boot, Incarnation, NodeId, PeerId};
 use rm_core::item::Item;
-use rm_core::owner::Settings;
+use rm_core::owner::{Settings, Thresholds};
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
+use rm_core::testing::{check_domain_settings, thresholds_for};
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, View};
 use rm_rwlock::{RwLock, RwLockType};
@@ -99,6 +100,7 @@ struct World {
     sessions: [Option<Session>; NODES],
     callers: Vec<Caller>,
     last_tokens: [u64; 2],
+    thresholds: Thresholds,
     is_cut: bool,
     /// The clients that have lost a lease.
     expired: BTreeSet<usize>,
@@ -122,6 +124,7 @@ impl World {
             sessions: Default::default(),
             callers: Vec::new(),
             last_tokens: [0; 2],
+            thresholds: thresholds_for(seed),
             is_cut: false,
             expired: BTreeSet::new(),
         };
@@ -136,7 +139,7 @@ impl World {
         };
         let mut owner = Settings::default().with_incarnation(incarnation, "node");
         owner.fence_room = 4;
-        owner.walk_limit = 2;
+        owner.thresholds = self.thresholds;
         owner.caches = node != NODES - 1;
         let (epoch, grace) = (1, false);
         let role = if node < RELAY {
@@ -145,7 +148,9 @@ impl World {
             Role::Debtor
         };
         let host = Arc::clone(&self.network) as Arc<dyn Host>;
-        let domain = Domain::new(DomainSettings::new("node", owner), role, host);
+        let settings = DomainSettings::new("node", owner);
+        check_domain_settings(&settings);
+        let domain = Domain::new(settings, role, host);
         let domain = domain.with_type(RwLockType::default());
         if node == RELAY {
             Driver::of(&domain).adopt(&self.view);

@@ -18,6 +18,7 @@ use rm_core::policy::Policy;
 use rm_core::resource::ResourceType;
 use rm_core::testing::history::check;
 use rm_core::testing::simulate::{DurationRange, Simulation, Tree, seeds};
+use rm_core::testing::thresholds_for;
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -65,7 +66,7 @@ fn run_everywhere<T: ResourceType>(
                 let simulation = Simulation::new(resource_type, tree.clone())
                     .policy(policy)
                     .delay(delay)
-                    .walk_limit(2)
+                    .thresholds(thresholds_for(seed))
                     .skew(20 * MS)
                     .stalling(200, 50 * MS)
                     .until(150 * MS)

@@ -3,6 +3,7 @@
 use rm_core::credit::Credit;
 use rm_core::testing::random::Random;
 use rm_core::testing::simulate::{Clients, DurationRange, Simulation, Tree};
+use rm_core::testing::thresholds_for;
 use rm_rwlock::{RwCredit, RwLockType};
 
 use super::{MS, run_everywhere, some_seeds};
@@ -63,8 +64,7 @@ fn tries_deadlines_cancels_and_conversions_keep_the_rules() {
 #[test]
 fn inquiries_behind_local_waiters_keep_the_rules() {
     run_everywhere("inquiries", &LOCK, &LOCK.write(), |simulation| {
-        let simulation = simulation.walk_limit(usize::MAX);
-        simulation.answer_limit(10 * MS).clients(
+        simulation.clients(
             Clients::everywhere()
                 .each(3)
                 .asking(modes)
@@ -123,7 +123,6 @@ fn crowd_of_upgradable_readers_keeps_the_rules() {
             .converting(3, up_or_down);
         let simulation = Simulation::new(&LOCK, Tree::star(200).with(1).with(1))
             .delay(DurationRange::between(MS / 10, MS))
-            .answer_limit(10 * MS)
             .skew(20 * MS)
             .until(500 * MS)
             .seed(seed);
@@ -154,6 +153,7 @@ fn crowds_of_tries_keep_the_rules() {
         let simulation = Simulation::new(&LOCK, Tree::uniform(7, 2))
             .policy(rm_core::policy::Policy::default())
             .delay(DurationRange::between(MS / 10, 2 * MS))
+            .thresholds(thresholds_for(seed))
             .clients(clients)
             .until(60 * MS)
             .seed(seed)

@@ -20,17 +20,8 @@ use crate::owner::{Owner, Waiting};
 use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
 
-/// Number of times that the missing amount is doubled to form a block.
-const BLOCK_DOUBLINGS: u32 = 6;
-
 /// Number of further doublings after which a block must still be less than the capital.
 const PLENTY_DOUBLINGS: u32 = 8;
-
-/// Minimum number of waiting requests for blocks of intervals. Fewer rarely share a want.
-const INTERVAL_WAITERS_MIN: usize = 8;
-
-/// Maximum number of wants that can have a block. It bounds the work for many different intervals.
-pub(in crate::owner) const BLOCKS_MAX: usize = 64;
 
 /// How much later than a queued request its want expires. The wants of the newer requests are sent
 /// when the request expires, and must reach the creditor before the old want is denied.
@@ -56,7 +47,10 @@ impl<T: ResourceType> Owner<T> {
     #[inline]
     pub(in crate::owner) fn update_blocks(&mut self) {
         let has_several = match T::Credit::INTERVALS {
-            Some(_) => self.waiting.is_long() && self.waiting.len() >= INTERVAL_WAITERS_MIN,
+            Some(_) => {
+                self.waiting.is_long()
+                    && self.waiting.len() >= self.thresholds().interval_waiters_min
+            }
             None => self.waiting.len() > 1,
         };
         if self.waiting.is_empty() {
@@ -99,7 +93,8 @@ impl<T: ResourceType> Owner<T> {
             self.with_classes_of(older.only_where(missing), &request.level) == *older
         };
         let asked = missing.only_where(total);
-        walk.wants.iter().take(BLOCKS_MAX).any(|older| {
+        let blocks_max = self.thresholds().blocks_max;
+        walk.wants.iter().take(blocks_max).any(|older| {
             let PlannedWant { level, block, .. } = older;
             block.as_ref().is_some_and(|block| block.reaches(&asked)) && waits_alike(level)
         })
@@ -114,7 +109,7 @@ impl<T: ResourceType> Owner<T> {
             return None;
         }
 
-        let block = doubled(missing, BLOCK_DOUBLINGS);
+        let block = doubled(missing, self.thresholds().block_doublings);
         let all = Self::narrowed(&T::Level::of(&self.capital), missing);
         Some(block.only_where(&all.beyond(&doubled(&block, PLENTY_DOUBLINGS))))
     }

@@ -26,9 +26,6 @@ use crate::time::Time;
 /// Number of `try` requests for one amount that ask other nodes at the same time.
 const LEADERS_PER_AMOUNT: usize = 2;
 
-/// Maximum number of leaders that can have followers. It bounds the work for many intervals.
-const LEADERS_MAX: usize = 64;
-
 /// The part that a waiting `try` request plays among those for the same amount.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::owner) enum TryRole {
@@ -84,7 +81,7 @@ impl<T: ResourceType> Owner<T> {
         let mut leaders = leaders.filter(|older| awaits_switch || older.missing == *missing);
         if !awaits_switch && leaders.clone().count() < LEADERS_PER_AMOUNT {
             let is_new = request.try_role.lead();
-            if walk.leaders.len() < LEADERS_MAX {
+            if walk.leaders.len() < self.thresholds().leaders_max {
                 walk.leaders.push(Leader {
                     order: request.order,
                     missing: missing.clone(),

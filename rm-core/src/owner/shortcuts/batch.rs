@@ -20,15 +20,6 @@ use crate::owner::{Owner, Spare};
 use crate::resource::ResourceType;
 use crate::time::Time;
 
-/// Maximum work of a pass that is cheap enough to follow every input.
-const UNBATCHED_MAX: usize = 64;
-
-/// The total work of consecutive expensive passes after which batching starts.
-const WORK_BEFORE_BATCHING: usize = 4_096;
-
-/// Minimum work that a batch must save to be worth the wait for a timer.
-const SAVING_MIN: usize = 1_024;
-
 /// Duration of a batch, per unit of work.
 const DELAY_PER_WORK: Duration = Duration::from_micros(4);
 
@@ -65,7 +56,7 @@ impl<T: ResourceType> Owner<T> {
         let Some(batch) = self.batch.as_mut().filter(|_| is_contended && is_blocked) else {
             return false;
         };
-        if batch.earlier_work + batch.work < WORK_BEFORE_BATCHING {
+        if batch.earlier_work + batch.work < self.settings.thresholds.work_before_batching {
             return false;
         }
 
@@ -90,9 +81,10 @@ impl<T: ResourceType> Owner<T> {
             // A batch that saved little work only added latency, so batching pauses.
             let saved_passes = batch.inputs.checked_sub(1);
             let saving = saved_passes.map(|passes| passes.saturating_mul(batch.work));
+            let thresholds = &self.settings.thresholds;
             let earlier_work = match saving {
-                Some(..SAVING_MIN) => 0,
-                _ => WORK_BEFORE_BATCHING.min(batch.earlier_work + batch.work),
+                Some(saving) if saving < thresholds.batch_saving_min => 0,
+                _ => (thresholds.work_before_batching).min(batch.earlier_work + batch.work),
             };
             **batch = InputBatch {
                 earlier_work,
@@ -123,7 +115,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Records that the current pass has done at least `work` for requests that keep waiting.
     pub(in crate::owner) fn note_work(&mut self, work: usize) {
-        if work > UNBATCHED_MAX {
+        if work > self.thresholds().unbatched_work_max {
             let batch = self.batch.get_or_insert_default();
             batch.work = batch.work.max(work);
         }

@@ -14,15 +14,10 @@
 use smallvec::SmallVec;
 
 use crate::credit::Credit as _;
-use crate::owner::tables::parking::UNPARKED_MAX;
 use crate::owner::tables::queue::Requests;
 use crate::owner::walk::Walk;
-use crate::owner::{Owner, Requester, Spare, Waiting};
+use crate::owner::{Owner, Requester, Spare, Thresholds, Waiting};
 use crate::resource::{Lending, ResourceType};
-
-/// Maximum number of amounts whose repeats one walk skips. A new request is compared with the same
-/// number of older ones.
-const AMOUNTS_MAX: usize = 8;
 
 /// The amounts for which a walk has left a local request waiting.
 pub(in crate::owner) struct BlockedAmounts<L>(SmallVec<[L; 2]>);
@@ -34,8 +29,8 @@ impl<L: Clone + Eq> BlockedAmounts<L> {
 
     /// Records the amount of a request that keeps waiting. Returns `true` if it was recorded.
     #[inline]
-    pub(in crate::owner) fn add(&mut self, request: &Waiting<L>) -> bool {
-        let is_added = is_plain(request) && self.0.len() < AMOUNTS_MAX;
+    pub(in crate::owner) fn add(&mut self, request: &Waiting<L>, thresholds: &Thresholds) -> bool {
+        let is_added = is_plain(request) && self.0.len() < thresholds.repeated_amounts_max;
         if is_added {
             self.0.push(request.level.clone());
         }
@@ -49,8 +44,13 @@ impl<L: Clone + Eq> BlockedAmounts<L> {
     }
 
     /// Returns `true` if `unseen` is short enough to check, and has only repeats.
-    pub(in crate::owner) fn includes_all(&self, unseen: &Requests<L>) -> bool {
-        unseen.len() <= UNPARKED_MAX && unseen.iter().all(|request| self.includes(request))
+    pub(in crate::owner) fn includes_all(
+        &self,
+        unseen: &Requests<L>,
+        thresholds: &Thresholds,
+    ) -> bool {
+        unseen.len() <= thresholds.unparked_max
+            && unseen.iter().all(|request| self.includes(request))
     }
 }
 
@@ -74,12 +74,14 @@ impl<T: ResourceType> Owner<T> {
             older.level == request.level && older.order < request.order && is_plain(older)
         };
 
+        let oldest = || (self.waiting.iter()).take(self.thresholds().repeated_amounts_max);
+
         // A conversion that waits its turn may have to pass the request.
         (T::HAS_MODES || self.credit.cached().is_empty())
             && is_plain(request)
             && self.skips_repeats(Spare::Keep)
             && !self.waiting.has_turns()
-            && self.waiting.iter().take(AMOUNTS_MAX).any(is_repeated)
+            && oldest().any(is_repeated)
     }
 }
 

@@ -15,8 +15,7 @@ const DEBTOR: PeerId = PeerId(1);
 
 /// Creates a debtor without a session, at which request 1 waits for all credit.
 fn disconnected_debtor() -> UnitsOwner {
-    let settings = Settings::default().with_answer_limit(Duration::from_millis(500));
-    let mut leaf: UnitsOwner = Owner::debtor(Arc::new(settings), Units(ALL), 0, LoanId::default());
+    let mut leaf: UnitsOwner = Owner::debtor(Arc::default(), Units(ALL), 0, LoanId::default());
     leaf.acquire(NOW, request(1, ALL), &mut Fx::new());
     leaf
 }

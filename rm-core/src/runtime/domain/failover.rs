@@ -431,7 +431,8 @@ fn ledger_of<T: ResourceType>(owner: &Owner<T>, freeze: &FreezeLoans<'_>) -> Opt
         debtor.holder
     });
     let mut until = debtors.iter().map(|(_, debtor)| debtor.until).collect();
-    collapse(&mut ledger, &mut until, capital);
+    let loans_max = owner.thresholds().ledger_loans_max.min(LEDGER_LOANS_MAX);
+    collapse(&mut ledger, &mut until, capital, loans_max);
 
     // A merged loan has replaced the loans of all debtors.
     let holders = ledger.loans.iter().map(|loan| loan.lessee);
@@ -472,11 +473,16 @@ const LOAN_BYTES: usize = 64;
 /// Merges a ledger's loans into one if they do not fit in one part of a handover report. The merged
 /// loan has an unknown holder, and the latest of the expiry times `until`. If its credit is too large
 /// to encode, it covers the whole capital instead.
-fn collapse<C: Credit>(ledger: &mut Ledger<C>, until: &mut Vec<Time>, capital: &C) {
+fn collapse<C: Credit>(
+    ledger: &mut Ledger<C>,
+    until: &mut Vec<Time>,
+    capital: &C,
+    loans_max: usize,
+) {
     let fits = |credit: &C| Opaque::of(credit).0.len() <= CREDIT_BYTES_MAX;
     let bytes = |loan: &LedgerLoan<C>| Opaque::of(&loan.credit).0.len() + LOAN_BYTES;
     let is_small = || ledger.loans.iter().map(bytes).sum::<usize>() <= PART_BYTES;
-    if ledger.loans.len() <= LEDGER_LOANS_MAX
+    if ledger.loans.len() <= loans_max
         && is_small()
         && ledger.loans.iter().all(|loan| fits(&loan.credit))
     {

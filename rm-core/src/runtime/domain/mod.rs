@@ -48,6 +48,7 @@ use super::stats::totals::DomainCounters;
 use super::table::Table;
 use super::table::erased::AnyTable;
 use crate::id::{ResourceKey, Stamp, TypeId};
+use crate::owner::Thresholds;
 use crate::resource::{FIRST_CUSTOM_ID, ResourceType, assert_registrable};
 use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::time::Time;
@@ -319,6 +320,13 @@ impl Domain {
             types.level_checks.insert(id, mismatch::other_level::<T>);
         }
         self
+    }
+
+    /// Returns the domain's internal thresholds.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn thresholds(&self) -> &Thresholds {
+        &self.context().owner_settings.thresholds
     }
 
     /// Returns a weak reference that does not keep the domain alive.

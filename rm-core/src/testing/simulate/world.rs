@@ -22,11 +22,11 @@ use super::{Found, Plan, Sabotage};
 use crate::credit::Credit;
 use crate::id::{Boot, Class, Incarnation, LoanId, NodeId, Order, PeerId, Stamp};
 use crate::message::{Grant, Message};
-use crate::owner::Owner;
 use crate::owner::effect::{Effect, Effects};
+use crate::owner::{Owner, Settings, Thresholds};
 use crate::resource::{Lending, ResourceType};
 use crate::testing::random::Random;
-use crate::testing::render;
+use crate::testing::{check_owner_settings, render};
 use crate::time::Time;
 use crate::timestamp::{Clocks, HybridClock};
 
@@ -118,6 +118,8 @@ pub(super) struct Node<T: ResourceType> {
 /// The state of one simulation run.
 pub(super) struct World<'a, T: ResourceType> {
     pub(super) plan: &'a Plan<T>,
+    /// The settings that the owners run with.
+    pub(super) settings: Arc<Settings>,
     pub(super) now: u64,
     pub(super) event: u64,
     sequence: u64,
@@ -176,6 +178,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         };
         let mut world = Self {
             plan,
+            settings: Arc::new(plan.settings.clone()),
             now: 0,
             event: 0,
             sequence: 0,
@@ -221,10 +224,22 @@ impl<'a, T: ResourceType> World<'a, T> {
         }
         world.settle_clients();
         world.fairness.limit(world.clients.len());
+        world.choose_thresholds();
         for &(node, at) in &plan.shutdowns {
             world.schedule(at, Event::WindUp { node });
         }
         world
+    }
+
+    fn choose_thresholds(&mut self) {
+        // The fairness bounds assume that each recall and each want covers all waiting requests.
+        if self.fairness.bounds_bypass() {
+            Arc::make_mut(&mut self.settings).thresholds = Thresholds {
+                indexed_queue_min: self.plan.settings.thresholds.indexed_queue_min,
+                ..Thresholds::REAL
+            };
+        }
+        check_owner_settings(&self.settings);
     }
 
     /// Starts the clock of each debtor at the root's time.
@@ -387,7 +402,9 @@ impl<'a, T: ResourceType> World<'a, T> {
         let now = Time::from_nanos(self.now);
         let plan = self.plan;
         let place = &mut self.nodes[node];
-        let owner = place.owner.get_or_insert_with(|| new_owner(plan, node));
+        let owner = place
+            .owner
+            .get_or_insert_with(|| new_owner(plan, &self.settings, node));
         let mut fx = Effects::new();
         let result = input(owner, now, &mut fx);
         if let Some(due) = owner.next_deadline()
@@ -584,8 +601,12 @@ pub(super) fn request_name(order: &Order) -> String {
     format!("client {}'s #{}", order.seq as u32, order.seq >> 32)
 }
 
-fn new_owner<T: ResourceType>(plan: &Plan<T>, node: usize) -> Box<Owner<T>> {
-    let (settings, capital) = (Arc::clone(&plan.settings), plan.capital.clone());
+fn new_owner<T: ResourceType>(
+    plan: &Plan<T>,
+    settings: &Arc<Settings>,
+    node: usize,
+) -> Box<Owner<T>> {
+    let (settings, capital) = (Arc::clone(settings), plan.capital.clone());
     let loan = LoanId::default();
     if node == 0 {
         return Box::new(Owner::root(settings, capital, FIRST_EPOCH, 0, loan));

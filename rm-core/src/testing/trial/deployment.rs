@@ -7,6 +7,7 @@ use super::world::{Choice, World};
 use super::{Fault, Trial};
 use crate::driver::Driver;
 use crate::id::{ResourceKey, TypeId};
+use crate::owner::Thresholds;
 use crate::runtime::Domain;
 use crate::time::Time;
 
@@ -21,7 +22,7 @@ impl Deployment {
     /// Creates a server that has the resource types of `trial`.
     #[must_use]
     pub fn new(trial: &Trial) -> Self {
-        let mut world = World::new(&trial.types);
+        let mut world = World::new(&trial.types, Thresholds::REAL);
         world.trace = None;
         Self(world)
     }

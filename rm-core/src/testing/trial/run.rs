@@ -13,6 +13,7 @@ use super::world::{Choice, World};
 use super::{Fault, POINTS_MAX, Register};
 use crate::testing::panic_text;
 use crate::testing::random::Random;
+use crate::testing::thresholds_for;
 
 /// Maximum number of steps in a run. A terminating scenario needs far fewer.
 const TURNS_MAX: usize = 100_000;
@@ -71,7 +72,7 @@ pub(super) fn once(
     incident: Option<Incident>,
     scenario: &impl Fn(&Stage),
 ) -> Result<RunStatistics, Found> {
-    let world = Rc::new(RefCell::new(World::new(types)));
+    let world = Rc::new(RefCell::new(World::new(types, thresholds_for(seed))));
     let outcome = caught(|| scenario(&Stage::new(Rc::clone(&world))))
         .and_then(|()| play(&world, seed, incident))
         .and_then(|ran| {

@@ -29,8 +29,9 @@ use crate::driver::Driver;
 use crate::error::LostReason;
 use crate::fake::FakeNetwork;
 use crate::id::{Boot, Incarnation, NodeId, PeerId};
-use crate::owner::Settings;
+use crate::owner::{Settings, Thresholds};
 use crate::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
+use crate::testing::check_domain_settings;
 use crate::testing::render;
 use crate::time::Time;
 
@@ -137,20 +138,22 @@ pub(super) struct World {
     tasks: Vec<Running>,
     timers: BTreeMap<(Time, u64), Waker>,
     timers_made: u64,
+    thresholds: Thresholds,
     pub(super) checks: Vec<Box<dyn FnOnce()>>,
     /// The description of the run, or `None` if the caller keeps its own.
     pub(super) trace: Option<String>,
 }
 
 impl World {
-    pub(super) fn new(types: &[Register]) -> Self {
+    pub(super) fn new(types: &[Register], thresholds: Thresholds) -> Self {
         let post = Arc::new(TrialNetwork::default());
         let role = Role::Root {
             epoch: 1,
             grace: false,
         };
         Self {
-            server: domain(&post, "server", role, types),
+            server: domain(&post, "server", role, types, thresholds),
+            thresholds,
             post,
             types: types.to_vec(),
             nodes: Vec::new(),
@@ -171,7 +174,7 @@ impl World {
     }
 
     pub(super) fn add_node(&mut self, name: &str) -> (usize, Domain) {
-        let domain = domain(&self.post, name, Role::Debtor, &self.types);
+        let domain = domain(&self.post, name, Role::Debtor, &self.types, self.thresholds);
         let index = self.nodes.len();
         let session = self.open_session(index, name, &domain);
         self.nodes.push(Process {
@@ -533,10 +536,22 @@ fn incarnation(name: &str) -> Incarnation {
     }
 }
 
-fn domain(post: &Arc<TrialNetwork>, name: &str, role: Role, types: &[Register]) -> Domain {
-    let owner = Settings::default().with_incarnation(incarnation(name), name);
+fn domain(
+    post: &Arc<TrialNetwork>,
+    name: &str,
+    role: Role,
+    types: &[Register],
+    thresholds: Thresholds,
+) -> Domain {
+    let owner = Settings {
+        thresholds,
+        ..Settings::default()
+    };
+    let settings = DomainSettings::new(name, owner.with_incarnation(incarnation(name), name));
+    check_domain_settings(&settings);
+
     let host = Arc::clone(post) as Arc<dyn Host>;
-    let domain = Domain::new(DomainSettings::new(name, owner), role, host);
+    let domain = Domain::new(settings, role, host);
     types
         .iter()
         .fold(domain, |domain, register| register(domain))

@@ -15,6 +15,7 @@ use super::{Budget, Failed, policies};
 use crate::resource::{Lending, ResourceType};
 use crate::testing::random::Random;
 use crate::testing::simulate::{Clients, DurationRange, Report, Simulation, Tree, seeds};
+use crate::testing::thresholds_for;
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -81,6 +82,7 @@ pub(super) fn simulate<T: ResourceType>(
                 progress.report(format_args!("simulated {} clusters", simulated.runs));
                 let simulation = Simulation::new(resource_type, tree.clone())
                     .policy(policy)
+                    .thresholds(thresholds_for(seed))
                     .delay(delay(seed))
                     .skew(5 * MS)
                     .stalling(200, 20 * MS)
