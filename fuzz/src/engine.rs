@@ -31,6 +31,7 @@ use rm_core::id::{Class, LoanId, Order, PeerId, Stamp, Token};
 use rm_core::owner::effect::{Effect, Effects};
 use rm_core::owner::{Owner, Request, Settings};
 use rm_core::policy::Policy;
+use rm_core::testing::{check_owner_settings, thresholds_for};
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLockType};
 
@@ -98,10 +99,7 @@ impl World {
         ];
         let policy = bytes.choose(&policies).copied().unwrap_or(Policy::Exact);
         let capital = RwLockType::with_shares(SHARES).write();
-        let settings = |node: u64| {
-            let settings = Settings::default().with_policy(policy);
-            Arc::new(settings.with_incarnation(hostile::incarnation(node), "honest"))
-        };
+        let settings = |node| Arc::new(honest_settings(node, bytes).with_policy(policy));
         let debtor = |node| {
             let mut owner = Owner::debtor(settings(node), capital, 0, LoanId::default());
             owner.on_creditor_up(Time::ZERO, ROOT, 0, &mut Effects::new());
@@ -373,6 +371,14 @@ impl World {
     /// Delivers all messages and releases all holds until the system is idle.
     fn exhaust(&mut self) {
         for _ in 0..10_000 {
+            // The timer answers inquiries, and continues the walks that were cut or batched.
+            self.pass_time(Duration::ZERO);
+            let owners = self.debtors.iter().map(|debtor| &debtor.owner);
+            let is_due = |owner: &Owner<_>| owner.next_deadline().is_some_and(|at| at <= self.now);
+            if owners.chain([&self.root]).any(is_due) {
+                continue;
+            }
+
             let busy = |debtor: &Debtor| !debtor.up.is_empty() || !debtor.down.is_empty();
             let Some(node) = self.debtors.iter().position(busy) else {
                 let holder = |debtor: &Debtor| debtor.requests.values().any(|holds| *holds);
@@ -395,11 +401,19 @@ impl World {
     }
 }
 
+/// Returns the settings of an honest node. The length of the input chooses the thresholds.
+fn honest_settings(node: u64, bytes: &Unstructured<'_>) -> Settings {
+    let mut settings = Settings::default().with_incarnation(hostile::incarnation(node), "honest");
+    settings.thresholds = thresholds_for(bytes.len() as u64);
+    check_owner_settings(&settings);
+    settings
+}
+
 /// Runs an honest debtor whose creditor's messages are generated from the input.
 #[expect(clippy::too_many_lines, reason = "one scenario")]
 fn below_a_hostile_creditor(bytes: &mut Unstructured<'_>) -> Result<()> {
     let capital = RwLockType::with_shares(SHARES).write();
-    let settings = Settings::default().with_incarnation(hostile::incarnation(1), "honest");
+    let settings = honest_settings(1, bytes);
     let mut owner = Owner::<RwLockType>::debtor(Arc::new(settings), capital, 0, LoanId::default());
     let mut fx = Effects::new();
     let mut now = Time::ZERO;

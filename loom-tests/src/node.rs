@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rm_core::fake::FakeHost;
 use rm_core::id::{Boot, Incarnation, NodeId, PeerId, ResourceKey};
 use rm_core::item::Item;
-use rm_core::owner::{Owner, Settings};
+use rm_core::owner::{Owner, Settings, Thresholds};
 use rm_core::policy::Policy;
 use rm_core::runtime::{Acquire, Ask, Domain, DomainSettings, Handle, Held, Host, Role};
 use rm_core::time::Time;
@@ -38,6 +38,13 @@ impl<S: Subject> Node<S> {
     /// Creates a node named `name` that grants exactly the requested credit.
     #[must_use]
     pub fn new(name: &str, role: Role) -> Self {
+        Self::with_thresholds(name, role, Thresholds::REAL)
+    }
+
+    /// Like [`new`](Self::new), with the given thresholds.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_thresholds(name: &str, role: Role, thresholds: Thresholds) -> Self {
         let host = Arc::new(FakeHost::default());
         let incarnation = Incarnation {
             node: NodeId::of_name(name.as_bytes()),
@@ -46,7 +53,8 @@ impl<S: Subject> Node<S> {
         let owner = Settings::default()
             .with_policy(Policy::Exact)
             .with_incarnation(incarnation, name);
-        let settings = DomainSettings::new(name, owner);
+        let mut settings = DomainSettings::new(name, owner);
+        settings.owner.thresholds = thresholds;
         let as_host: Arc<dyn Host> = Arc::<FakeHost>::clone(&host);
         Self {
             domain: Domain::new(settings, role, as_host).with_type(S::resource_type()),

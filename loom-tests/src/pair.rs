@@ -5,12 +5,14 @@
 //! because a real session is driven by a single task and preserves message order.
 
 use core::task::Poll;
+use core::time::Duration;
 use std::sync::Arc;
 
 use rm_core::credit::Credit as _;
 use rm_core::driver::Driver;
 use rm_core::error::LostReason;
 use rm_core::id::PeerId;
+use rm_core::message::Message;
 use rm_core::resource::{Lending, ResourceType as _};
 use rm_core::runtime::LeaseDeadline;
 use rm_core::time::Time;
@@ -212,8 +214,16 @@ impl<S: Subject> ModelPair for Joined<S> {
 fn carry<S: Subject>(from: &Node<S>, to: PeerId, receiver: &Node<S>, as_peer: PeerId) -> usize {
     let mut count = 0;
     while let Some(item) = from.next_sent(to) {
-        let delivered = Driver::of(receiver.domain()).deliver(as_peer, item);
+        let has_expired =
+            matches!(&item.message, Message::Want(want) if want.deadline == Some(Duration::ZERO));
+        let driver = Driver::of(receiver.domain());
+        let delivered = driver.deliver(as_peer, item);
         delivered.expect("a correct peer should not violate the protocol");
+
+        // A failed `try` request waits until the receiver's timer has answered its inquiry.
+        if has_expired {
+            driver.on_deadline(driver.now());
+        }
         count += 1;
         assert!(count < MESSAGES_MAX, "a node never stops sending messages");
     }

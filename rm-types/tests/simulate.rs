@@ -13,6 +13,7 @@ use rm_core::resource::ResourceType;
 use rm_core::testing::history::{Record, What};
 use rm_core::testing::random::Random;
 use rm_core::testing::simulate::{Clients, DurationRange, Report, Simulation, Tree, seeds};
+use rm_core::testing::thresholds_for;
 use rm_types::id_range::Count;
 use rm_types::{ByteRangeType, IdRangeType, Ids, SemaphoreType, SequenceType, Units};
 
@@ -60,6 +61,7 @@ fn run_everywhere<T: ResourceType>(
         for (tree, policy) in trees().iter().flat_map(|tree| POLICIES.map(|p| (tree, p))) {
             let simulation = Simulation::new(resource_type, tree.clone())
                 .policy(policy)
+                .thresholds(thresholds_for(seed))
                 .delay(DurationRange::heavy_tail(MS / 10, 100 * MS))
                 .skew(20 * MS)
                 .stalling(200, 50 * MS)
@@ -119,9 +121,7 @@ fn range_lock_invariants_hold_while_parts_change_mode() {
 
 /// Simulates enough clients per node that requests are parked and holds are indexed.
 fn run_crowded<T: ResourceType>(resource_type: &T, clients: Clients<T>) {
-    // A `try` behind more requests than a recall can list ends only at its time limit, which the
-    // simulator reports as a lack of progress.
-    let clients = clients.each(120).rounds(1).trying(0).stuck(2, 100 * MS);
+    let clients = clients.each(120).rounds(1).stuck(2, 100 * MS);
     for seed in seeds(1) {
         for (tree, policy) in [
             (Tree::star(2), Policy::Exact),

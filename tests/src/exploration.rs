@@ -1,5 +1,6 @@
 //! Explores families of scenarios under every policy and prints the results as table rows.
 
+use rm_core::owner::Thresholds;
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType;
 use rm_core::testing::explore::{Client, Explorer, Orders, Reduction, Report, Tree};
@@ -92,6 +93,7 @@ pub struct Family<'a, T: ResourceType> {
     orders: Orders,
     fences: Fences,
     registers: Registers,
+    thresholds: Option<Thresholds>,
 }
 
 impl<'a, T: ResourceType> Family<'a, T> {
@@ -110,6 +112,7 @@ impl<'a, T: ResourceType> Family<'a, T> {
             orders: many_orders(),
             fences: Fences::Forgotten,
             registers: Registers::AsTheyCome,
+            thresholds: None,
         }
     }
 
@@ -138,6 +141,13 @@ impl<'a, T: ResourceType> Family<'a, T> {
     #[must_use]
     pub fn with_merged_registers(mut self) -> Self {
         self.registers = Registers::Merged;
+        self
+    }
+
+    /// Uses thresholds that a few requests reach.
+    #[must_use]
+    pub fn with_tiny_thresholds(mut self) -> Self {
+        self.thresholds = Some(Thresholds::TINY);
         self
     }
 
@@ -206,6 +216,9 @@ impl<'a, T: ResourceType> Family<'a, T> {
         }
         if self.registers == Registers::Merged {
             explorer = explorer.with_merged_registers();
+        }
+        if let Some(thresholds) = self.thresholds {
+            explorer = explorer.thresholds(thresholds);
         }
         explorer
     }

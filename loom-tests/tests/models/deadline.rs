@@ -1,13 +1,15 @@
-//! Models that race a request's deadline against its grant.
+//! Models that race the timer against grants and cancellations.
 
 use core::future::IntoFuture;
 use core::time::Duration;
 
 use rm_core::driver::Driver;
+use rm_core::owner::Thresholds;
+use rm_core::runtime::Role;
 use rm_core::time::Time;
 use rm_loom::check::{Bound, check};
 use rm_loom::engine::{block_on, join, thread};
-use rm_loom::rw::RwMode::Write;
+use rm_loom::rw::RwMode::{Read, Write};
 use rm_loom::rw::RwNode;
 use rm_rwlock::AcquireError;
 
@@ -69,6 +71,42 @@ fn deadline_wakes_blocked_waiter() {
             pass_time(&node);
             assert!(!join(asking), "the lock is still held");
             drop(held);
+            assert_idle(&node);
+        },
+    );
+}
+
+#[test]
+fn cut_walk_races_a_cancellation() {
+    check(
+        "deadline::cut_walk_races_a_cancellation",
+        Bound::Given,
+        || {
+            let role = Role::Root {
+                epoch: 1,
+                grace: false,
+            };
+            let node = RwNode::with_thresholds("root", role, Thresholds::TINY);
+            let held = node.ask(Write).expect_ready().expect("free");
+
+            // A walk serves one reader, and the last reader is parked.
+            let mut readers = [Read; 3].map(|mode| node.ask(mode));
+            for reader in &mut readers {
+                assert!(reader.poll().is_pending());
+            }
+            let [first, canceled, parked] = readers;
+
+            let timer = node.clone();
+            let releasing = thread::spawn(move || {
+                drop(held);
+                pass_time(&timer);
+            });
+            drop(canceled);
+            join(releasing);
+            pass_time(&node);
+
+            let guards = [first, parked].map(|reader| reader.expect_woken().expect("granted"));
+            drop(guards);
             assert_idle(&node);
         },
     );

@@ -4,6 +4,7 @@ mod access;
 #[cfg(feature = "testing")]
 mod agents;
 mod blocks;
+mod timeouts;
 mod transactions;
 mod tries;
 mod weights;

@@ -1,7 +1,7 @@
 //! Integration tests of the framework, on domains with fake hosts.
 //!
-//! The modules `bounds`, `relay_sim` and `scripts` need the feature `testing`. The memory measurement is a
-//! separate binary because it replaces the global allocator.
+//! The modules `bounds`, `relay_sim` and `scripts` need the feature `testing`. The memory
+//! measurement is a separate binary because it replaces the global allocator.
 
 // Fixtures.
 mod net;

@@ -19,7 +19,9 @@ mod world;
 
 use std::collections::BTreeSet;
 
+use rm_core::owner::Thresholds;
 use rm_core::policy::Policy;
+use rm_core::testing::thresholds_for;
 use rm_rwlock::RwCredit;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -87,7 +89,8 @@ fn wander(plan: &Plan) {
     }
 }
 
-fn walk(plan: Plan, seed: u64) -> Result<(), String> {
+fn walk(mut plan: Plan, seed: u64) -> Result<(), String> {
+    plan.thresholds = thresholds_for(seed);
     let mut random = fastrand::Rng::with_seed(seed);
     let (mut world, mut taken) = (World::new(plan), Vec::new());
     for _ in 0..STEPS_MAX {
@@ -125,6 +128,7 @@ fn plan(roots: &[usize], asks: [&[RwCredit]; 2]) -> Plan {
         ends: 0,
         death: false,
         returns: false,
+        thresholds: Thresholds::REAL,
         keeps_all: false,
         policy: Policy::Exact,
     }

@@ -19,9 +19,10 @@ use rm_core::id::{
 use rm_core::ledger::{Ledger, LoanHolder, Opening};
 use rm_core::message::Message;
 use rm_core::owner::effect::{Effect, Effects};
-use rm_core::owner::{Origin, Owner, Request, Settings};
+use rm_core::owner::{Origin, Owner, Request, Settings, Thresholds};
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType as _;
+use rm_core::testing::check_owner_settings;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLockType};
 
@@ -48,6 +49,7 @@ pub(crate) struct Plan {
     pub(crate) death: bool,
     /// Whether each debtor may return its spare credit once.
     pub(crate) returns: bool,
+    pub(crate) thresholds: Thresholds,
     /// Whether losing a hold is a violation.
     pub(crate) keeps_all: bool,
     pub(crate) policy: Policy,
@@ -146,15 +148,18 @@ fn incarnation(debtor: usize) -> Incarnation {
     }
 }
 
-fn settings(policy: Policy) -> Arc<Settings> {
-    Arc::new(Settings::default().with_policy(policy))
+fn settings(plan: &Plan) -> Arc<Settings> {
+    let mut settings = Settings::default().with_policy(plan.policy);
+    settings.thresholds = plan.thresholds;
+    check_owner_settings(&settings);
+    Arc::new(settings)
 }
 
 impl World {
     pub(crate) fn new(plan: Plan) -> Self {
         let lender = |index: usize| {
             let loan = LoanId::default();
-            let root = || Owner::root(settings(plan.policy), capital(), 1, 0, loan);
+            let root = || Owner::root(settings(&plan), capital(), 1, 0, loan);
             Lender {
                 epoch: 1,
                 owner: (index == plan.roots[0]).then(root),
@@ -167,7 +172,7 @@ impl World {
             lenders: core::array::from_fn(lender),
             debtors: core::array::from_fn(|_| Debtor {
                 epoch: 1,
-                owner: Owner::debtor(settings(plan.policy), capital(), 0, LoanId::default()),
+                owner: Owner::debtor(settings(&plan), capital(), 0, LoanId::default()),
                 next: 0,
                 current: None,
                 has_returned: false,
@@ -446,7 +451,7 @@ impl World {
                 lender.version = epoch;
                 self.of_lender(index, &mut fx);
             } else {
-                let (settings, loan) = (settings(self.plan.policy), LoanId::default());
+                let (settings, loan) = (settings(&self.plan), LoanId::default());
                 lender.owner = Some(Owner::recovering(settings, capital(), epoch, 0, loan));
             }
         } else if let Some(owner) = lender.owner.take().filter(|owner| !owner.is_recovering()) {
@@ -516,6 +521,13 @@ impl World {
     }
 
     fn of_lender(&mut self, index: usize, fx: &mut Effects<RwLockType>) {
+        // A walk that was cut continues from its timer.
+        while let Some(owner) = &mut self.lenders[index].owner
+            && owner.next_deadline().is_some_and(|at| at <= NOW)
+        {
+            owner.on_deadline(NOW, fx);
+        }
+
         let epoch = self.lenders[index].epoch;
         for effect in fx.drain() {
             let Effect::Send { to, message } = effect else {

@@ -24,6 +24,8 @@ mod semaphore;
 mod shutdown;
 mod six_mode;
 mod tables;
+mod thresholds;
+mod timeouts;
 mod values;
 mod verified;
 

@@ -7,12 +7,14 @@ mod random_modes;
 use rm_core::error::Denied;
 use rm_core::message::BlockerKind;
 use rm_core::owner::Precedence;
+use rm_core::owner::Thresholds;
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::WaitMode;
 use rm_core::testing::cluster::{Asked, Cluster};
 use rm_core::testing::explore::Tree;
 use rm_core::testing::random::Random;
+use rm_core::testing::thresholds_for;
 use rm_tests::exploration::is_long;
 use rm_tests::trees::{deep_tree, tree};
 
@@ -56,12 +58,17 @@ struct Holders<'a, T: ResourceType> {
 }
 
 impl<'a, T: ResourceType> Holders<'a, T> {
-    fn new(mut random: Random, modes: Modes<T>, tally: &'a mut Tally) -> Self {
+    fn new(
+        mut random: Random,
+        thresholds: Thresholds,
+        modes: Modes<T>,
+        tally: &'a mut Tally,
+    ) -> Self {
         let trees = [Tree::star(4), tree(), deep_tree()];
         let tree = trees[random.index(trees.len())].clone();
         let policy = random.pick(&[Policy::Exact, Policy::Max, Policy::default()]);
         Self {
-            cluster: Cluster::new(&modes.resource_type, tree, policy),
+            cluster: Cluster::with_thresholds(&modes.resource_type, tree, policy, thresholds),
             random,
             modes,
             holders: Vec::new(),
@@ -262,7 +269,7 @@ fn compare<T: ResourceType>(locks: u64, modes: impl Fn(&mut Random) -> Modes<T>)
         println!("RM_SEED={seed}");
         let mut random = Random::new(seed);
         let modes = modes(&mut random);
-        let mut holders = Holders::new(random, modes, &mut tally);
+        let mut holders = Holders::new(random, thresholds_for(seed), modes, &mut tally);
         (0..ROUNDS).for_each(|_| holders.play_round());
         holders.drain();
     }

@@ -10,6 +10,7 @@ mod lifecycle;
 mod liveness;
 mod rw_lock;
 mod semaphore;
+mod thresholds;
 mod tickets;
 
 use std::time::Duration;

@@ -8,9 +8,9 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 use super::{MS, run_everywhere, some_seeds};
 
-const LOCK: RwLockType = RwLockType::with_shares(rm_rwlock::credit::SHARES);
+pub(super) const LOCK: RwLockType = RwLockType::with_shares(rm_rwlock::credit::SHARES);
 
-fn modes(random: &mut Random) -> RwCredit {
+pub(super) fn modes(random: &mut Random) -> RwCredit {
     match random.below(10) {
         0..7 => RwCredit::READ,
         7 => RwCredit::UPGRADABLE,
@@ -19,7 +19,7 @@ fn modes(random: &mut Random) -> RwCredit {
 }
 
 /// Converts an upgradable reader to a writer, and a writer to a reader.
-fn up_or_down(_: &mut Random, holds: &RwCredit) -> RwCredit {
+pub(super) fn up_or_down(_: &mut Random, holds: &RwCredit) -> RwCredit {
     if *holds == RwCredit::UPGRADABLE {
         LOCK.write()
     } else if *holds == LOCK.write() {

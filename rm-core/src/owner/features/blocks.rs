@@ -25,7 +25,7 @@ const PLENTY_DOUBLINGS: u32 = 8;
 
 /// How much later than a queued request its want expires. The wants of the newer requests are sent
 /// when the request expires, and must reach the creditor before the old want is denied.
-pub(in crate::owner) const SUCCESSION: Duration = Duration::from_millis(1);
+pub(crate) const SUCCESSION: Duration = Duration::from_millis(1);
 
 impl<T: ResourceType> Owner<T> {
     /// Returns `true` if the resource is a lock, and its creditors have shares to spare.

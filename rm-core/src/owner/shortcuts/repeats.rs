@@ -95,5 +95,8 @@ impl<T: ResourceType> Walk<T> {
 
 /// Returns `true` if the amount alone determines what `request` needs, and the request can wait.
 const fn is_plain<L>(request: &Waiting<L>) -> bool {
-    matches!(request.requester, Requester::Local(_)) && !request.try_only && request.group.is_none()
+    matches!(request.requester, Requester::Local(_))
+        && !request.try_only
+        && request.group.is_none()
+        && !request.has_expired()
 }

@@ -1,4 +1,4 @@
-//! Tests of `try` requests that fail behind an older request during a brief outage.
+//! Tests of overtime, and of `try` requests that fail behind an older request in a brief outage.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -7,11 +7,13 @@ use super::units::*;
 use crate::error::{Denied, LostReason};
 use crate::id::{LoanId, PeerId, Version};
 use crate::message::{Blocker, DenialCause, Message, Refusal, Want};
-use crate::owner::effect::Effect;
-use crate::owner::{Owner, Settings};
+use crate::owner::effect::{Effect, Undecided};
+use crate::owner::{Owner, Request, Settings};
 use crate::policy::Policy;
+use crate::time::Time;
 
 const DEBTOR: PeerId = PeerId(1);
+const LATER: Time = Time::from_nanos(2_000);
 
 /// Creates a debtor without a session, at which request 1 waits for all credit.
 fn disconnected_debtor() -> UnitsOwner {
@@ -138,4 +140,55 @@ fn early_grant_ends_an_inquiry() {
 #[test]
 fn early_grant_leaves_a_want_pending() {
     assert!(!withdraws_after_early_grant(1));
+}
+
+/// Creates a debtor with one cached unit, at which request 1 has expired while it waited for two.
+fn debtor_with_expired_request() -> (UnitsOwner, LoanId) {
+    let (mut leaf, mut fx) = (debtor(Policy::Exact), Fx::new());
+    let loan = LoanId {
+        epoch: 0,
+        counter: 1,
+    };
+    let delivered = leaf.on_message(NOW, CREDITOR, grant(loan, 0, 1), &mut fx);
+    delivered.expect("a valid grant");
+
+    let timed = Request {
+        deadline: Some(LATER),
+        ..request(1, 2)
+    };
+    leaf.acquire(NOW, timed, &mut fx);
+    leaf.on_deadline(LATER, &mut fx);
+    assert_eq!(leaf.waiting().len(), 1, "the request is in overtime");
+    (leaf, loan)
+}
+
+#[test]
+fn expired_request_asks_for_nothing() {
+    let ((mut leaf, _), mut fx) = (debtor_with_expired_request(), Fx::new());
+    leaf.acquire(LATER, request(2, 1), &mut fx);
+
+    assert_eq!(grants(&fx), [2]);
+    assert_eq!(sent(&fx), []);
+}
+
+#[test]
+fn expired_request_gets_a_free_lock() {
+    let ((mut leaf, loan), mut fx) = (debtor_with_expired_request(), Fx::new());
+    let delivered = leaf.on_message(LATER, CREDITOR, grant(loan, 1, 1), &mut fx);
+    delivered.expect("a valid grant");
+
+    assert_eq!(grants(&fx), [1]);
+}
+
+#[test]
+fn insufficient_grant_ends_overtime_without_an_outage() {
+    let ((mut leaf, loan), mut fx) = (debtor_with_expired_request(), Fx::new());
+    leaf.acquire(LATER, request(2, 1), &mut Fx::new());
+    let delivered = leaf.on_message(LATER, CREDITOR, grant(loan, 1, 1), &mut fx);
+    delivered.expect("a valid grant");
+    leaf.on_deadline(LATER, &mut fx);
+
+    assert_eq!(leaf.waiting().len(), 0);
+    let is_unanswered = |(_, cause)| cause == Undecided::Unanswered;
+    assert!(!fx.take_undecided().into_iter().any(is_unanswered));
 }

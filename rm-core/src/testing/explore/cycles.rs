@@ -69,7 +69,10 @@ impl World {
 
         let is_waiting = |place: &&Place| {
             let state = &self.clients[place.client];
-            state.phase == Phase::Waiting && state.step() == place.step + 1
+
+            // A request can lose its place at any node at which it expires.
+            let can_expire = plan.clients[place.client].has_deadline(place.step);
+            state.phase == Phase::Waiting && state.step() == place.step + 1 && !can_expire
         };
         let script = &plan.clients[client];
         let is_conversion = |step: &Step<_>| matches!(step, Step::Convert { .. });

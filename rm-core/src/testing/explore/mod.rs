@@ -1,10 +1,10 @@
 //! A model checker that explores every interleaving of a small system.
 //!
 //! The model consists of a tree of owners of one resource, FIFO channels between them, and scripted
-//! clients. The explorer visits every state reachable by any interleaving of client steps and
-//! message deliveries. It repeats this for many or all request orders, including orders that differ
-//! from the order of arrival. The explorer is generic over the resource type, so you can check your
-//! own type with a single call.
+//! clients. The explorer visits every state reachable by any interleaving of client steps, message
+//! deliveries and timers. It repeats this for many or all request orders, including orders that
+//! differ from the order of arrival. The explorer is generic over the resource type, so you can
+//! check your own type with a single call.
 //!
 //! **In every state:**
 //!
@@ -12,8 +12,9 @@
 //! - Each owner's ledger balances.
 //! - No two holds conflict.
 //! - Fencing tokens increase across conflicting holds.
-//! - A request is denied only if it is a contended `try`, a conversion that would deadlock, or a
-//!   request whose path to the root includes a node that is shutting down.
+//! - A request is denied only if it is a contended `try`, a conversion that would deadlock, a
+//!   request with a deadline, or a request whose path to the root includes a node that is shutting
+//!   down.
 //! - For a type with lock modes, a denied conversion is part of a cycle of holders. Its lock
 //!   transaction is not the oldest of the cycle.
 //! - A client that arrives behind the oldest request and converts overtakes it only if that request
@@ -22,8 +23,9 @@
 //! [Consumable](crate::resource::Lending::Consumable) credit is in one place at a time and is granted
 //! only once. A root that runs low on such credit starts its next epoch.
 //!
-//! **In every quiescent state** (no message in flight):
+//! **In every quiescent state** (no message in flight, and no timer due):
 //!
+//! - An expired request waits only for the denial of a want that is still queued at the creditor.
 //! - No waiting request could be covered by the free credit, allocated in request order.
 //! - No `try` is undecided.
 //! - If a request waits, some holder has been notified since its hold last changed. Holders that
@@ -103,11 +105,11 @@ pub use self::report::{Report, Violation};
 pub use self::script::{Client, NODES_MAX, Tree};
 use self::search::Limits;
 use self::store::Registers;
-use crate::owner::Settings;
 use crate::owner::diagnostics::view::FenceHashing;
+use crate::owner::{Settings, Thresholds};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
-use crate::testing::any_key;
+use crate::testing::{any_key, check_owner_settings};
 
 /// Default maximum number of states to explore for each ordering of the requests: 20 million. Each
 /// state takes 32 bytes.
@@ -133,6 +135,16 @@ impl<T: ResourceType> Explorer<T> {
     /// little total credit, because the number of states grows with the amount of credit.
     #[must_use]
     pub fn new(resource_type: &T, tree: Tree) -> Self {
+        // Both kinds of queue must be explored, although no scenario has many requests.
+        let thresholds = Thresholds {
+            indexed_queue_min: Thresholds::TINY.indexed_queue_min,
+            ..Thresholds::REAL
+        };
+        let settings = Settings {
+            policy: Policy::Exact,
+            thresholds,
+            ..Settings::default()
+        };
         Self {
             plan: Plan {
                 tree,
@@ -140,7 +152,7 @@ impl<T: ResourceType> Explorer<T> {
                 requests: Vec::new(),
                 orders: Vec::new(),
                 capital: resource_type.capital(&any_key()),
-                settings: Arc::new(Settings::default().with_policy(Policy::Exact)),
+                settings: Arc::new(settings),
                 clocks: FenceHashing::Forgotten,
                 registers: Registers::AsTheyCome,
                 reduction: Reduction::PersistentSets,
@@ -157,7 +169,15 @@ impl<T: ResourceType> Explorer<T> {
     /// [`Policy::Exact`].
     #[must_use]
     pub fn policy(mut self, policy: Policy) -> Self {
-        self.plan.settings = Arc::new(Settings::default().with_policy(policy));
+        Arc::make_mut(&mut self.plan.settings).policy = policy;
+        self
+    }
+
+    /// Sets the owners' thresholds.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn thresholds(mut self, thresholds: Thresholds) -> Self {
+        Arc::make_mut(&mut self.plan.settings).thresholds = thresholds;
         self
     }
 
@@ -247,6 +267,8 @@ impl<T: ResourceType> Explorer<T> {
     /// Panics if there are more than [`ORDERS_MAX`] request orders, or if an explicitly listed
     /// order does not contain each request exactly once.
     pub fn run(mut self) -> Result<Report, Violation> {
+        check_owner_settings(&self.plan.settings);
+
         let started = Instant::now();
         self.plan.requests = orders::requests(&self.plan.clients);
         let mut report = Report::default();

@@ -1,10 +1,10 @@
 //! Partial-order reduction. It selects a subset of the enabled steps that is enough to find every
 //! violation.
 //!
-//! Steps at different nodes are independent. A step consumes a message or performs a client action,
-//! changes one owner and its clients, and appends to queues. It leads to the same state whether
-//! another node's step runs before or after it. A search that tries both orders visits the
-//! intermediate states needlessly.
+//! Steps at different nodes are independent. A step consumes a message, fires a timer or performs a
+//! client action. It changes one owner and its clients, and appends to queues. It leads to the same
+//! state whether another node's step runs before or after it. A search that tries both orders visits
+//! the intermediate states needlessly. Below, a due timer counts as a message to its node.
 //!
 //! **Which steps are tried.** A *cluster* is a set of nodes that cannot receive new input from
 //! outside until one of them acts. That is, each channel into the cluster either already has a
@@ -47,7 +47,7 @@
 use smallvec::SmallVec;
 
 use super::channel::Channel;
-use super::plan::{Plan, Reduction};
+use super::plan::{Plan, Reduction, Timer};
 use super::store::{QueueId, Registers};
 use super::world::{Action, Actions, World};
 use crate::credit::Credit;
@@ -98,11 +98,11 @@ impl<T: ResourceType> Plan<T> {
         let unrest = self.unrest(world, &actions);
         let mut best: Option<(usize, Members)> = None;
         for action in &actions {
-            let Action::Deliver(channel) = action else {
+            // A quiescent state is reached only after these actions.
+            if !matches!(action, Action::Deliver(_) | Action::Timer(_, Timer::Due)) {
                 continue;
-            };
-            let (_, node) = Channel::of(usize::from(*channel)).ends(&self.tree);
-            let cluster = self.cluster(node, &unrest);
+            }
+            let cluster = self.cluster(self.node_of(*action), &unrest);
             let size = actions
                 .iter()
                 .filter(|&&action| cluster[self.node_of(action)])
@@ -128,14 +128,15 @@ impl<T: ResourceType> Plan<T> {
         match action {
             Action::Client(client) => self.clients[usize::from(client)].place,
             Action::Deliver(channel) => Channel::of(usize::from(channel)).ends(&self.tree).1,
+            Action::Timer(node, _) => usize::from(node),
         }
     }
 
     fn unrest(&self, world: &World, actions: &Actions) -> EnabledSteps {
         let mut below: SmallVec<[u32; 8]> = SmallVec::from_elem(0, self.tree.len());
         for action in actions {
-            if let Action::Client(client) = action {
-                below[self.clients[usize::from(*client)].place] += 1;
+            if matches!(action, Action::Client(_) | Action::Timer(..)) {
+                below[self.node_of(*action)] += 1;
             }
         }
         let has_message = world.queues.iter().map(|&q| q != QueueId::EMPTY).collect();

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::channel::Channel;
 use super::mode::mode;
-use super::plan::Plan;
+use super::plan::{Plan, Timer};
 use super::script::Step;
 use super::search::Found;
 use super::store::{OwnerOutput, Store};
@@ -229,6 +229,7 @@ impl<T: ResourceType> Plan<T> {
                 };
                 format!("{name} at {node} {what}")
             }
+            Action::Timer(node, timer) => self.describe_timer(usize::from(node), timer),
             Action::Deliver(index) => {
                 let index = usize::from(index);
                 let (from, to) = Channel::of(index).ends(&self.tree);
@@ -236,6 +237,17 @@ impl<T: ResourceType> Plan<T> {
                 let message = store.messages(world.queues[index]).next();
                 let message = message.map_or_else(String::new, |m| self.describe_message(m));
                 format!("{to} receives from {from}: {message}")
+            }
+        }
+    }
+
+    fn describe_timer(&self, node: usize, timer: Timer) -> String {
+        let node = self.tree.name(node);
+        match timer {
+            Timer::Due => format!("the timer of {node} fires"),
+            Timer::Expiry(request) => {
+                let request = self.request_name(self.orders[usize::from(request)]);
+                format!("{request} expires at {node}")
             }
         }
     }

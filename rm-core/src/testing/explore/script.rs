@@ -123,6 +123,8 @@ pub(super) enum Step<C> {
 pub struct Client<C> {
     pub(super) place: usize,
     pub(super) steps: Vec<Step<C>>,
+    /// The indexes of the steps whose requests have a deadline.
+    pub(super) deadlines: Vec<usize>,
     pub(super) precedence: Precedence,
     /// The age of the client's lock transaction, if it has one. A larger number is younger.
     pub(super) transaction: Option<u64>,
@@ -137,6 +139,7 @@ impl<C> Client<C> {
         Self {
             place,
             steps: Vec::new(),
+            deadlines: Vec::new(),
             precedence: Precedence::DEFAULT,
             transaction: None,
             blocked_by: None,
@@ -262,6 +265,32 @@ impl<C> Client<C> {
             _ => panic!("only an acquire or convert step can have a compatibility class"),
         }
         self
+    }
+
+    /// Gives the preceding request a deadline, which can expire at any time and at each node.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the last step is not a waiting acquire or a conversion.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_deadline(mut self) -> Self {
+        let can_wait = matches!(
+            self.steps.last(),
+            Some(
+                Step::Acquire {
+                    try_only: false,
+                    ..
+                } | Step::Convert { .. }
+            )
+        );
+        assert!(can_wait, "only a request that waits can have a deadline");
+        self.deadlines.push(self.steps.len() - 1);
+        self
+    }
+
+    pub(super) fn has_deadline(&self, step: usize) -> bool {
+        self.deadlines.contains(&step)
     }
 
     fn then(mut self, step: Step<C>) -> Self {

@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::hash::HashedMap;
 use super::identity::hash_message;
-use super::plan::{Fault, Input, Plan};
+use super::plan::{Fault, Input, Plan, Timer};
 use super::search::without_panic;
 use crate::error::{Denied, LostReason};
 use crate::id::{Order, PeerId, Token};
@@ -98,6 +98,8 @@ pub(super) struct Outcome {
     pub(super) told: Vec<OwnerOutput>,
     /// The new fencing token, if the input reduced a hold.
     pub(super) fence: u64,
+    /// The timers that can fire at the owner afterward.
+    pub(super) timers: Vec<Timer>,
 }
 
 /// One output of an `Owner`, such as a message or a request outcome, with its messages and credit
@@ -330,6 +332,7 @@ impl<T: ResourceType> Store<T> {
             .collect::<Result<_, _>>()?;
         self.fx = fx;
         let outcome = Rc::new(Outcome {
+            timers: plan.timers(&next),
             owner: self.keep_owner(plan, next),
             told,
             fence,

@@ -1,8 +1,8 @@
 //! The explored system: owners, the channels between them, and clients.
 //!
 //! Like sessions, channels deliver messages in order and exactly once. All other scheduling is
-//! nondeterministic. The next action can come from any client with an enabled step or from any
-//! channel that has a message.
+//! nondeterministic. The next action can come from any client with an enabled step, from any
+//! channel that has a message, or from a timer.
 //!
 //! A state is a short list of IDs that refer to values in the [`Store`].
 
@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use super::channel::Channel;
 use super::mode::{Mode, mode};
-use super::plan::{Fault, Input, Plan};
+use super::plan::{Fault, Input, Plan, Timer};
 use super::script::{Client, Step};
 use super::store::{CreditId, Outcome, OwnerId, OwnerOutput, QueueId, Store};
 use crate::credit::{Classes, Credit, Level};
@@ -70,6 +70,8 @@ pub(super) enum Action {
     Client(u8),
     /// The first message on a channel is delivered.
     Deliver(u16),
+    /// A timer fires at a node.
+    Timer(u8, Timer),
 }
 
 /// The actions that are possible in a state.
@@ -82,6 +84,8 @@ pub(super) struct World {
     /// The message queues, indexed by channel.
     pub(super) queues: SmallVec<[QueueId; 8]>,
     pub(super) clients: SmallVec<[ClientState; 4]>,
+    /// The timers that can fire, with their nodes. They follow from the owners.
+    timers: SmallVec<[(u8, Timer); 4]>,
     /// For each lock mode, the highest fencing token among the holds that have ended.
     pub(super) ended: SmallVec<[(Mode, u64); 2]>,
     /// The most recently written value, which consists of the writer's client number and step.
@@ -122,14 +126,16 @@ impl World {
             queues: SmallVec::from_elem(QueueId::EMPTY, 2 * (plan.tree.len() - 1)),
             clients: plan.clients.iter().map(client).collect(),
             owners,
+            timers: SmallVec::new(),
             ended: SmallVec::new(),
             written: None,
         }
     }
 
-    /// Returns `true` if no message is in flight.
+    /// Returns `true` if no message is in flight, and no timer is due.
     pub(super) fn is_quiet(&self) -> bool {
         self.queues.iter().all(|&queue| queue == QueueId::EMPTY)
+            && self.timers.iter().all(|&(_, timer)| timer != Timer::Due)
     }
 
     /// Returns all enabled actions.
@@ -152,6 +158,9 @@ impl World {
             if queue != QueueId::EMPTY {
                 actions.push(Action::Deliver(index as u16));
             }
+        }
+        for &(node, timer) in &self.timers {
+            actions.push(Action::Timer(node, timer));
         }
         actions
     }
@@ -177,16 +186,17 @@ impl World {
         store: &mut Store<T>,
         action: Action,
     ) -> Result<(usize, std::rc::Rc<Outcome>), Fault> {
-        let index = match action {
+        let (to, input) = match action {
             Action::Client(client) => return self.step(plan, store, usize::from(client)),
-            Action::Deliver(channel) => usize::from(channel),
-        };
-        let (from, to) = Channel::of(index).ends(&plan.tree);
-        let (message, rest) = store.pop(self.queues[index]);
-        self.queues[index] = rest;
-        let input = Input::Deliver {
-            from: from as u8,
-            message,
+            Action::Timer(node, timer) => (usize::from(node), Input::Timer(timer)),
+            Action::Deliver(channel) => {
+                let index = usize::from(channel);
+                let (from, to) = Channel::of(index).ends(&plan.tree);
+                let (message, rest) = store.pop(self.queues[index]);
+                self.queues[index] = rest;
+                let from = from as u8;
+                (to, Input::Deliver { from, message })
+            }
         };
         let outcome = store.outcome(plan, self.owners[to], input)?;
         self.owners[to] = outcome.owner;
@@ -322,6 +332,9 @@ impl World {
             }
         }
 
+        self.timers.retain(|&mut (at, _)| usize::from(at) != node);
+        (self.timers).extend(outcome.timers.iter().map(|&timer| (node as u8, timer)));
+
         // A guard discards a notice once its hold is no longer contended.
         let owner = store.owner(self.owners[node]);
         for (index, client) in self.clients.iter_mut().enumerate() {
@@ -405,18 +418,20 @@ impl World {
         {
             self.check_cycle(plan, store, index)?;
         }
+        let is_late = script.has_deadline(step) && matches!(why, Denied::Timeout { .. });
         let client = &mut self.clients[index];
-        // Only a few denial reasons are valid, because no request has a deadline or asks for more
-        // than the resource's total credit.
+        // Only a few denial reasons are valid, because no request asks for more than the resource's
+        // total credit.
         match (client.phase, why) {
             (Phase::Converting, why)
-                if is_closing || matches!(why, Denied::WouldDeadlock { .. }) =>
+                if is_closing || is_late || matches!(why, Denied::WouldDeadlock { .. }) =>
             {
                 client.phase = Phase::Holding;
                 client.next = script.next_release(step) as u16;
             }
             (Phase::Waiting, why)
                 if is_closing
+                    || is_late
                     || is_try && !client.is_alone && matches!(why, Denied::Busy { .. }) =>
             {
                 client.phase = Phase::Idle;

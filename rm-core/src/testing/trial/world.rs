@@ -461,6 +461,11 @@ impl World {
             format!("{name} receives the outcome of {}: {said}", item.key)
         });
         let done = Driver::of(domain).deliver(from, item);
+
+        // An inquiry expires as soon as it arrives, so its answer must not wait for the clock.
+        if domain.next_timer().is_some_and(|at| at <= self.now()) {
+            Driver::of(domain).on_deadline(self.now());
+        }
         self.note(&line.unwrap_or_default());
         done.expect("nodes of the same version follow the protocol");
     }

@@ -62,3 +62,20 @@ pub(crate) fn start_with_host(context: &NodeContext, domain: Domain, types: &Typ
     context.serve(&domain);
     domain
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::executor::{Executor, Threads};
+
+    /// The checkers start from the defaults, and `check_domain_settings` limits their changes.
+    #[test]
+    fn nodes_have_the_settings_that_the_checkers_use() {
+        let context = NodeContext::new("node", Executor::for_standalone(Threads::Own));
+        let owner = Settings::default().with_incarnation(context.incarnation, &context.name);
+        assert_eq!(owner.try_limit, TRY_LIMIT);
+
+        let defaults = DomainSettings::new(&context.name, owner);
+        assert_eq!(DomainLimits::default().settings(&context), defaults);
+    }
+}

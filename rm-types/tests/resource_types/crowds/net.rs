@@ -10,8 +10,9 @@ use rm_core::driver::Driver;
 use rm_core::fake::FakeNetwork;
 use rm_core::id::{Boot, Incarnation, NodeId, PeerId};
 use rm_core::item::Item;
-use rm_core::owner::Settings;
+use rm_core::owner::{Settings, Thresholds};
 use rm_core::runtime::{AcquireError, Domain, DomainSettings, Host, LeaseDeadline, Role};
+use rm_core::testing::check_domain_settings;
 use rm_core::time::Time;
 use rm_rwlock::RwLockType;
 use rm_types::byte_range::ByteRangeType;
@@ -103,6 +104,7 @@ pub(super) struct Net {
     pub(super) slots: Vec<Semaphore>,
     links: Vec<Link>,
     register: fn(Domain) -> Domain,
+    thresholds: Thresholds,
 }
 
 impl Net {
@@ -116,6 +118,23 @@ impl Net {
         permits: u64,
         register: fn(Domain) -> Domain,
     ) -> Self {
+        Self::create(creditors, permits, register, Thresholds::REAL)
+    }
+
+    pub(super) fn with_thresholds(
+        creditors: &[usize],
+        permits: u64,
+        thresholds: Thresholds,
+    ) -> Self {
+        Self::create(creditors, permits, |domain| domain, thresholds)
+    }
+
+    fn create(
+        creditors: &[usize],
+        permits: u64,
+        register: fn(Domain) -> Domain,
+        thresholds: Thresholds,
+    ) -> Self {
         let network = Arc::new(FakeNetwork::default());
         network.clock.set(Time::ZERO.after(Duration::from_secs(10)));
         let mut net = Self {
@@ -125,6 +144,7 @@ impl Net {
             slots: Vec::new(),
             links: Vec::new(),
             register,
+            thresholds,
         };
 
         for (index, &creditor) in creditors.iter().enumerate() {
@@ -149,7 +169,10 @@ impl Net {
     fn start_node(&self, node: usize) -> Domain {
         let name = format!("node-{node}");
         let owner = Settings::default().with_incarnation(incarnation(node), &name);
-        let settings = DomainSettings::new(&name, owner.with_answer_limit(ms(500)));
+        let mut settings = DomainSettings::new(&name, owner);
+        settings.owner.thresholds = self.thresholds;
+        check_domain_settings(&settings);
+
         let role = match node {
             0 => Role::Root {
                 epoch: 1,

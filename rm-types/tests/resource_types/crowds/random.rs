@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use rm_core::driver::Driver;
 use rm_core::message::{Grant, Message};
+use rm_core::owner::Thresholds;
 use rm_core::runtime::{AcquireError, BlockerKind, Scope};
 use rm_core::testing::random::Random;
+use rm_core::testing::thresholds_for;
 use rm_core::time::Time;
 use rm_types::semaphore::OwnedPermit;
 
@@ -86,7 +88,12 @@ impl Run {
             Length::Long => random.pick(&[100, 200, 400]),
         };
 
-        let net = Net::new(creditors, permits);
+        // The check of the order assumes that each recall and each want covers all requests.
+        let thresholds = match delivery {
+            Delivery::Settled => Thresholds::REAL,
+            Delivery::Racing | Delivery::Corrupt => thresholds_for(seed),
+        };
+        let net = Net::with_thresholds(creditors, permits, thresholds);
         let mut holders = Vec::new();
         while holders.len() < permits as usize {
             let share = 1 + random.index(permits as usize / 3);

@@ -64,8 +64,7 @@ impl<'a, T: ResourceType> Simulation<'a, T> {
         capital: &T::Credit,
         choose: &'a dyn Fn(u64) -> T::Level,
     ) -> Self {
-        let settings = Settings::default().with_answer_limit(Duration::from_millis(500));
-        let settings = Arc::new(settings);
+        let settings = Arc::new(Settings::default());
         let first_loan = LoanId::default();
         let mut root = Owner::root(Arc::clone(&settings), capital.clone(), 1, 0, first_loan);
         if workload.is_held {
