@@ -25,13 +25,10 @@ pub struct Thresholds {
     pub lock_batch_max: usize,
 
     // Long queues.
-    /// Minimum length at which a queue gets an index. It must not exceed `unparked_max`.
+    /// Minimum length at which a queue gets an index. Only such a queue parks requests.
     pub indexed_queue_min: usize,
     /// Maximum number of requests for one amount that take part in a walk. The others are parked.
     pub unparked_max: usize,
-    /// Maximum number of amounts whose repeats one walk skips. A new request is compared with the
-    /// same number of older ones.
-    pub repeated_amounts_max: usize,
     /// Maximum number of times that a conversion passes a new request. Two conversions without
     /// descriptions take each other for new requests, and would otherwise pass each other forever.
     pub passes_max: u8,
@@ -94,7 +91,6 @@ impl Thresholds {
         lock_batch_max: 32,
         indexed_queue_min: 8,
         unparked_max: 64,
-        repeated_amounts_max: 8,
         passes_max: 4,
         steps_max: STEPS_MAX,
         wants_max: 64,
@@ -123,7 +119,6 @@ impl Thresholds {
         lock_batch_max: 1,
         indexed_queue_min: 2,
         unparked_max: 2,
-        repeated_amounts_max: 1,
         passes_max: 1,
         steps_max: 2,
         wants_max: 2,

@@ -19,6 +19,10 @@ use crate::owner::walk::Walk;
 use crate::owner::{Owner, Requester, Spare, Thresholds, Waiting};
 use crate::resource::{Lending, ResourceType};
 
+/// Maximum number of amounts whose repeats one walk skips. A new request is compared with the same
+/// number of older ones.
+const AMOUNTS_MAX: usize = 8;
+
 /// The amounts for which a walk has left a local request waiting.
 pub(in crate::owner) struct BlockedAmounts<L>(SmallVec<[L; 2]>);
 
@@ -29,8 +33,8 @@ impl<L: Clone + Eq> BlockedAmounts<L> {
 
     /// Records the amount of a request that keeps waiting. Returns `true` if it was recorded.
     #[inline]
-    pub(in crate::owner) fn add(&mut self, request: &Waiting<L>, thresholds: &Thresholds) -> bool {
-        let is_added = is_plain(request) && self.0.len() < thresholds.repeated_amounts_max;
+    pub(in crate::owner) fn add(&mut self, request: &Waiting<L>) -> bool {
+        let is_added = is_plain(request) && self.0.len() < AMOUNTS_MAX;
         if is_added {
             self.0.push(request.level.clone());
         }
@@ -74,14 +78,12 @@ impl<T: ResourceType> Owner<T> {
             older.level == request.level && older.order < request.order && is_plain(older)
         };
 
-        let oldest = || (self.waiting.iter()).take(self.thresholds().repeated_amounts_max);
-
         // A conversion that waits its turn may have to pass the request.
         (T::HAS_MODES || self.credit.cached().is_empty())
             && is_plain(request)
             && self.skips_repeats(Spare::Keep)
             && !self.waiting.has_turns()
-            && oldest().any(is_repeated)
+            && self.waiting.iter().take(AMOUNTS_MAX).any(is_repeated)
     }
 }
 
