@@ -102,8 +102,12 @@ impl Star {
             else {
                 return count;
             };
-            let delivered = Driver::of(self.domain(to)).deliver(from, item);
+            let driver = Driver::of(self.domain(to));
+            let delivered = driver.deliver(from, item);
             delivered.expect("nodes follow the protocol");
+
+            // An inquiry expires as soon as it arrives, and the timer answers it.
+            driver.on_deadline(self.network.now());
         }
         panic!("messages are still in flight after {MESSAGES_MAX} deliveries");
     }

@@ -26,7 +26,7 @@ use super::rw_lock::{LOCK, modes, up_or_down};
 
 const FILE: ByteRangeType = ByteRangeType::with_shares(1 << 32);
 
-/// Asserts that each scenario reaches the thresholds that follow it. Every threshold must be listed.
+/// Asserts that each scenario reaches the thresholds that follow it. All must be listed.
 macro_rules! assert_reached {
     ($($scenario:ident: $($field:ident),+;)+) => {
         let Thresholds { $($($field,)+)+ } = Thresholds::REAL;

@@ -3,8 +3,8 @@
 //!
 //! Steps at different nodes are independent. A step consumes a message, fires a timer or performs a
 //! client action. It changes one owner and its clients, and appends to queues. It leads to the same
-//! state whether another node's step runs before or after it. A search that tries both orders visits
-//! the intermediate states needlessly. Below, a due timer counts as a message to its node.
+//! state whether another node's step runs before or after it. A search that tries both orders
+//! visits the intermediate states needlessly. Below, a due timer counts as a message to its node.
 //!
 //! **Which steps are tried.** A *cluster* is a set of nodes that cannot receive new input from
 //! outside until one of them acts. That is, each channel into the cluster either already has a
