@@ -16,7 +16,6 @@ mod pool_example;
 mod random_tables;
 mod semaphore;
 mod semaphore_loans;
-mod semaphore_restart;
 mod semaphore_tries;
 mod tables;
 mod tries;

@@ -159,7 +159,6 @@ impl Limits {
             self.records.insert(id, epoch);
         }
 
-        self.members.start_exchange();
         self.review_lists();
         Some(self.acknowledge(announcement))
     }

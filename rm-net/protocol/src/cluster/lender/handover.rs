@@ -93,7 +93,6 @@ impl Lender {
             past: self.history.reported(now, &doubted_types),
             renewals: Some(self.reported_renewals(now)),
             release: Release::CURRENT,
-            has_limits: Some(Driver::of(domain).with_limits(|limits| limits.is_exchanging())),
             ..Report::default()
         };
 

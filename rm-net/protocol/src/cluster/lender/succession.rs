@@ -125,9 +125,6 @@ impl Lender {
     /// The driver must guarantee that no other lender has used the ledgers in `saved`, and that the
     /// lender that saved them no longer renews leases.
     pub fn succeed(&mut self, saved: SavedLedgers) {
-        for ledger in &saved.books {
-            self.with_limits(|limits| limits.expect_ledger(ledger.type_id, &ledger.key));
-        }
         self.saved = Some(saved);
     }
 
