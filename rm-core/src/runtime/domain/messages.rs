@@ -48,7 +48,7 @@ impl Driver<'_> {
             Message::Unclaimed {
                 why: Unclaimed::Refused,
                 ..
-            } => {
+            } if self.borrowed_loan(item.type_id, &item.key).is_some() => {
                 // Record the refusal first, because this message may answer the last pending claim.
                 // Record it again afterward, because a relay may renew a debtor's lease during the
                 // delivery.

@@ -17,8 +17,8 @@
 //! the session starts, and one for each new view. The notification also waits for the answers,
 //! because a claim must be repeated if the creditor has a newer view. This node omits the
 //! notification while a holder may rely on credit that the node has lost, so that the creditor
-//! waits for the leases to expire. That happens after a relay's claim was refused, and after a
-//! session's lease has expired before the deadline of a loan that was claimed over it.
+//! waits for the leases to expire. That happens after a relay's nonempty claim was refused, and
+//! after a session's lease has expired before the deadline of a loan that was claimed over it.
 //!
 //! **Backpressure.** This node stops sending claims while the session's send queue is nearly full
 //! or too many claims are unanswered. A root answers only the claims it has received, so the second
