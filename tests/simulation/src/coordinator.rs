@@ -284,6 +284,18 @@ impl<T: Clone> Coordinator<T> {
         }
     }
 
+    /// Returns `true` if a client is partitioned from the coordinator.
+    #[must_use]
+    pub fn is_cut(&self, client: usize) -> bool {
+        self.cut.contains(&client)
+    }
+
+    /// Returns `true` during an outage, and while messages are lost.
+    #[must_use]
+    pub const fn is_impaired(&self) -> bool {
+        self.is_out || self.network.lost_percent > 0
+    }
+
     /// Starts an outage, during which the coordinator processes no requests.
     pub const fn begin_outage(&mut self) {
         self.is_out = true;

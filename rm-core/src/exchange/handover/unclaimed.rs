@@ -65,13 +65,6 @@ impl UnclaimedLoans {
         self.valid(now).any(|unclaimed| unclaimed.is_listed)
     }
 
-    /// Returns `true` if `pseudo_debtor` has valid loans whose possible holders are unknown.
-    #[cfg(feature = "testing")]
-    pub(crate) fn is_unlisted(&self, now: Time, pseudo_debtor: PeerId) -> bool {
-        let unclaimed = self.0.get(&pseudo_debtor);
-        unclaimed.is_some_and(|unclaimed| unclaimed.are_valid(now) && !unclaimed.is_listed)
-    }
-
     /// Returns `true` if the resource `key` may be lent to `pseudo_debtor`.
     pub(crate) fn covers(&self, pseudo_debtor: PeerId, key: &ResourceKey) -> bool {
         let unclaimed = self.0.get(&pseudo_debtor);

@@ -26,9 +26,11 @@ use self::conversion::Conversion;
 use super::Extra;
 use super::checks::Oracle;
 use super::driver::{Fault, Outbox};
+use super::excuses::Excuses;
+use super::invariants::{Demand, Denial};
 use super::listener::{Listener, SharedHold};
 use super::plan::{Plan, TimeRange};
-use super::report::Counts;
+use super::report::{Check, Counts};
 
 mod conversion;
 
@@ -72,6 +74,7 @@ pub(super) struct Stage<'a, T: ResourceType> {
     pub(super) keys: &'a [ResourceKey],
     pub(super) random: &'a mut Random,
     pub(super) oracle: &'a mut Oracle<T>,
+    pub(super) excuses: &'a Excuses,
     pub(super) out: &'a mut Outbox,
     /// Whether the simulation is ending, in which case callers start no new requests.
     pub(super) is_closing: bool,
@@ -130,6 +133,8 @@ pub(super) struct HoldRecord<T: ResourceType> {
     /// The process's loan while the hold was last valid. It is tracked only after a release with
     /// `--now`, which closes every earlier loan.
     pub(super) loan: Cell<LoanId>,
+    /// Whether the checker has seen that the hold is lost.
+    pub(super) is_lost: Cell<bool>,
 }
 
 /// A caller's hold and its record.
@@ -175,6 +180,15 @@ impl<T: ResourceType> Caller<T> {
         }
     }
 
+    /// Returns the time since which the caller has waited for a grant.
+    pub(super) const fn waiting_since(&self) -> Option<Time> {
+        match self {
+            Self::Asking(asking) => Some(asking.since),
+            Self::Converting(conversion) => Some(conversion.since),
+            Self::Idle(_) | Self::Holding(_) => None,
+        }
+    }
+
     /// Returns the caller's hold, which it also has during a conversion.
     pub(super) fn hold(&self) -> Option<Hold<'_, T>> {
         let (held, record) = match self {
@@ -217,6 +231,9 @@ impl<T: ResourceType> Caller<T> {
             Self::Holding(holding) => holding.step(name, stage)?,
             Self::Converting(conversion) => conversion.poll(name, local, stage)?,
         };
+        if self.is_idle() {
+            stage.oracle.demands.end(stage.now, |caller| caller == name);
+        }
         Ok(())
     }
 }
@@ -251,45 +268,57 @@ impl<T: ResourceType> PendingCall<T> {
                 Ok(rest(stage.plan.think, stage))
             }
             (Err(why), _) => {
-                check_denial(name, &why, self.is_bounded, stage)?;
+                stage.on_denial(Denial {
+                    caller: name,
+                    resource: self.resource,
+                    since: self.since,
+                    is_bounded: self.is_bounded,
+                    why,
+                });
                 Ok(rest(stage.plan.retry, stage))
             }
         }
     }
 }
 
-/// Fails unless the plan or the request's wait mode explains the denial.
-fn check_denial<T: ResourceType>(
-    name: (usize, usize),
-    why: &AcquireError,
-    is_bounded: bool,
-    stage: &mut Stage<'_, T>,
-) -> Result<(), Fault> {
-    let describe = || format!("caller {name:?} is denied: {why}");
-    stage.out.note(|| format!("  {}", describe()));
-    stage.out.counts.denied += 1;
+impl<T: ResourceType> Stage<'_, T> {
+    /// Records a failed request, which is checked after the process's step.
+    fn on_denial(&mut self, denial: Denial) {
+        let Denial { caller, why, .. } = &denial;
+        self.out
+            .note(|| format!("  caller {caller:?} is denied: {why}"));
+        self.out.counts.denied += 1;
+        self.out.denials.push(denial);
+    }
 
-    let is_expected = match why {
-        AcquireError::SessionLost(_) => true,
-        AcquireError::Timeout { .. } | AcquireError::Busy { .. } | AcquireError::Unavailable => {
-            is_bounded
-        }
-        _ => stage.plan.expects_refusals,
-    };
-    is_expected.then_some(()).ok_or_else(|| Fault(describe()))
+    fn on_demand(&mut self, caller: (usize, usize), resource: usize, level: &T::Level) {
+        let credit = level.draw(self.oracle.capital(resource));
+        self.oracle.demands.push(Demand {
+            caller,
+            resource,
+            credit,
+            classes: T::classes_of(level),
+            until: Time::MAX,
+        });
+    }
+
+    /// Returns the wait mode for the random number `choice`. Unless the callers are impatient, all
+    /// but two choices wait indefinitely.
+    fn draw_wait_mode(&mut self, choice: u64) -> WaitMode {
+        let is_impatient = self.plan.has(Extra::Impatience);
+        let millis_max = match choice {
+            0 => return WaitMode::Try,
+            1 => 10_000,
+            7..=12 if is_impatient => return WaitMode::Try,
+            5 | 6 | 13.. if is_impatient => 500,
+            _ => return WaitMode::Forever,
+        };
+        WaitMode::AtMost(Duration::from_millis(1 + self.random.below(millis_max)))
+    }
 }
 
 fn rest<T: ResourceType>(pause: TimeRange, stage: &mut Stage<'_, T>) -> Caller<T> {
     Caller::Idle(stage.now.after(pause.draw(stage.random)))
-}
-
-/// Returns the wait mode for the random number `choice`. All but two choices wait indefinitely.
-fn draw_wait_mode(choice: u64, random: &mut Random) -> WaitMode {
-    match choice {
-        0 => WaitMode::Try,
-        1 => WaitMode::AtMost(Duration::from_millis(1 + random.below(10_000))),
-        _ => WaitMode::Forever,
-    }
 }
 
 fn ask<T: ResourceType>(
@@ -306,9 +335,10 @@ fn ask<T: ResourceType>(
     let handle = handle.map_err(|why| Fault(format!("cannot open the resource: {why}")))?;
     let level = (stage.plan.ask)(stage.random);
     let (credit, classes) = (level.draw(handle.capital()), T::classes_of(&level));
+    stage.on_demand(name, resource, &level);
 
     let choice = stage.random.below(16);
-    let mut ask = Ask::new(level).wait_mode(draw_wait_mode(choice, stage.random));
+    let mut ask = Ask::new(level).wait_mode(stage.draw_wait_mode(choice));
     let drop_at = match choice {
         2 => stage.now.after(stage.plan.think.draw(stage.random)),
         _ => Time::MAX,
@@ -364,6 +394,7 @@ fn begin<T: ResourceType>(
         .out
         .note(|| format!("  caller {name:?} holds {credit:?} of {resource}, token {token:#x}"));
     stage.out.counts.granted += 1;
+    stage.out.counts.coverage.on_applied(Check::LostHolds);
 
     // After a release with `--now`, the token's place depends on a loan that may have just ended.
     let loan = match stage.oracle.revocations(resource).has_closures() {
@@ -374,13 +405,21 @@ fn begin<T: ResourceType>(
         record.loan.set(loan);
         if is_new_token {
             stage.oracle.on_grant(stage.now, &record, token)?;
+            match stage.oracle.revocations(resource).is_contested(stage.now) {
+                true => stage.out.counts.coverage.on_excused(Check::Tokens),
+                false => stage.out.counts.coverage.on_applied(Check::Tokens),
+            }
         }
     }
 
     if let Ok(value) = held.value() {
-        stage
-            .oracle
-            .on_read(resource, value.as_deref(), &mut stage.out.counts)?;
+        let troubled_until = stage.excuses.resources[resource].troubled_until;
+        stage.oracle.on_read(
+            resource,
+            value.as_deref(),
+            troubled_until,
+            &mut stage.out.counts,
+        )?;
     }
     let mut wrote = None;
     if credit == held.resource().capital() && stage.random.percent(60) {
@@ -408,6 +447,7 @@ impl<T: ResourceType> HoldRecord<T> {
             since,
             promised: Cell::new(Time::ZERO),
             loan: Cell::default(),
+            is_lost: Cell::new(false),
         }
     }
 }
@@ -438,13 +478,17 @@ impl<T: ResourceType> Holding<T> {
         let resource = self.record.resource;
         self.check_at = stage.now.after(stage.plan.look.draw(stage.random));
         if !self.held.is_valid() {
+            if !self.record.is_lost.get() {
+                // The hold must remain until the checker has seen its loss, after this step.
+                self.check_at = stage.now.after(HURRIED);
+                self.until = self.check_at;
+                return Ok(Caller::Holding(self));
+            }
+
             stage
                 .out
                 .note(|| format!("  caller {name:?} finds its hold of {resource} lost"));
             stage.out.counts.lost += 1;
-            if stage.plan.keeps_holds && name.0 >= stage.plan.members {
-                return Err(Fault(format!("the client {name:?} lost a hold")));
-            }
             return Ok(rest(stage.plan.think, stage));
         }
         if stage.now < self.until {
@@ -455,7 +499,7 @@ impl<T: ResourceType> Holding<T> {
             .out
             .note(|| format!("  caller {name:?} releases {resource}"));
         if let Some(number) = self.wrote {
-            stage.oracle.on_written(stage.now, resource, number);
+            stage.oracle.on_written(stage.now, &self.record, number);
         }
 
         let converts =

@@ -8,13 +8,15 @@ use rm_core::value::Value;
 
 use super::callers::HoldRecord;
 use super::driver::Fault;
-use super::report::Counts;
+use super::invariants::Demands;
+use super::report::{Check, Counts};
 use super::revocations::Revocations;
 
 /// A checker that compares each new hold against a summary of all earlier holds.
 pub(super) struct Oracle<T: ResourceType> {
     resources: Vec<Known<T>>,
     values: u64,
+    pub(super) demands: Demands<T::Credit>,
 }
 
 struct Known<T: ResourceType> {
@@ -23,6 +25,8 @@ struct Known<T: ResourceType> {
     revocations: Revocations<T::Credit>,
     /// The most recent value written by a hold that was not lost.
     written: Option<u64>,
+    /// The time at which the hold that wrote that value began.
+    written_since: Time,
     /// The time until which former holders may not know that an operator revoked their lock.
     stale_writes_until: Time,
     /// Whether the latest value may have been written by a holder whose lock an operator revoked.
@@ -45,6 +49,7 @@ impl<T: ResourceType> Oracle<T> {
             capital,
             tokens: Vec::new(),
             written: None,
+            written_since: Time::ZERO,
             revocations: Revocations::new(),
             stale_writes_until: Time::ZERO,
             is_last_write_unknown: false,
@@ -52,6 +57,7 @@ impl<T: ResourceType> Oracle<T> {
         Self {
             resources: capitals.into_iter().map(known).collect(),
             values: 0,
+            demands: Demands::new(),
         }
     }
 
@@ -130,22 +136,32 @@ impl<T: ResourceType> Oracle<T> {
         self.values
     }
 
-    /// Checks that a holder reads the most recently written value, unless the value is flagged as
-    /// possibly stale.
+    /// Checks that a holder reads the most recently written value. The value may be flagged as
+    /// possibly stale only if that write began before `troubled_until`.
     pub(super) fn on_read(
         &self,
         resource: usize,
         value: Option<&Value>,
+        troubled_until: Time,
         counts: &mut Counts,
     ) -> Result<(), Fault> {
         if value.is_some_and(Value::may_be_stale) {
+            if troubled_until < self.resources[resource].written_since {
+                return Err(Fault(format!(
+                    "the value of {resource} is possibly stale without a cause"
+                )));
+            }
             counts.doubtful += 1;
+            counts.coverage.on_excused(Check::Values);
             return Ok(());
         }
         counts.sure += 1;
         if self.resources[resource].is_last_write_unknown {
+            counts.coverage.on_excused(Check::Values);
             return Ok(());
         }
+
+        counts.coverage.on_applied(Check::Values);
         let written = self.resources[resource].written;
         let read = value.map(|value| &value.bytes[..]);
         if read
@@ -191,8 +207,9 @@ impl<T: ResourceType> Oracle<T> {
     }
 
     /// Records the value written by a hold that was released normally.
-    pub(super) fn on_written(&mut self, now: Time, resource: usize, number: u64) {
-        let known = &mut self.resources[resource];
+    pub(super) fn on_written(&mut self, now: Time, hold: &HoldRecord<T>, number: u64) {
+        let known = &mut self.resources[hold.resource];
+        known.written_since = hold.since;
         known.written = Some(number);
         known.is_last_write_unknown &= now < known.stale_writes_until;
     }

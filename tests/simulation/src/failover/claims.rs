@@ -6,6 +6,7 @@ use rm_core::view::RootId;
 
 use super::driver::{ClaimEvent, Fault};
 use super::plan::LEASE;
+use super::report::Check;
 use super::world::World;
 
 impl<T: ResourceType> World<T> {
@@ -24,6 +25,7 @@ impl<T: ResourceType> World<T> {
                     revocations.on_claim(claim.loan, amount, claim.classes);
                 }
                 ClaimEvent::Confirmed(confirmation) => {
+                    self.out.counts.coverage.on_applied(Check::Claims);
                     revocations.on_confirmed(self.now, confirmation, self.now.after(LEASE))?;
                 }
                 ClaimEvent::Refused { loan, by } => self.on_refusal(index, resource, loan, by)?,
@@ -65,7 +67,8 @@ impl<T: ResourceType> World<T> {
         };
 
         self.out.count(reason);
-        self.released.insert(resource);
+        self.out.counts.coverage.on_excused(Check::Claims);
+        self.excuses.on_release(resource, self.now);
         Ok(())
     }
 }

@@ -14,6 +14,7 @@ use super::world::{CALM, World};
 use super::{Extra, Kind};
 use crate::coordinator::Network as Way;
 
+mod cluster_crash;
 mod late_claims;
 mod missed_release;
 mod orderly;
@@ -153,6 +154,10 @@ impl Faults {
             return self.plan_orderly_change(world);
         }
         self.add_extras(world);
+        if world.plan.has(Extra::ClusterCrashes) && world.plan.members > 1 && self.random.one_in(3)
+        {
+            return self.crash_all(world);
+        }
         if world.plan.has(Extra::LateClaims) {
             self.delay_claims(world);
             return Ok(());
@@ -217,6 +222,9 @@ impl Faults {
     fn add_extras<T: ResourceType>(&mut self, world: &mut World<T>) {
         if world.plan.has(Extra::BrokenLinks) {
             world.break_links();
+        }
+        if world.plan.has(Extra::CutRelayClients) {
+            world.cut_relay_clients();
         }
         if world.plan.has(Extra::LateRenewals) {
             let index = self.random.index(world.processes.len());
@@ -505,6 +513,9 @@ impl Faults {
         if world.plan.has(Extra::CleanStops) && self.random.percent(75) {
             world.save(index);
         }
+        if index < world.plan.members {
+            world.on_member_crash(index);
+        }
         world.kill(index, is_told);
         self.follow_ups.push((back, FollowUp::Restart(index)));
         Ok(())
@@ -540,6 +551,10 @@ impl Faults {
         for index in 0..world.processes.len() {
             let process = &mut world.processes[index];
             process.paused_until = process.paused_until.min(world.now);
+            if let Some(live) = &mut process.live {
+                live.end_faults(process.clock.read(world.now));
+            }
+
             // Treat a process that is shutting down gracefully as stopped, and restart it.
             let goes = process.live.as_ref().is_some_and(|live| live.is_draining);
             if goes || process.lacks_type {

@@ -1,10 +1,11 @@
-//! The fault-free final phase of a simulation run, in which all waiting requests must be granted
-//! and all credit must return to the roots.
+//! The fault-free final phases of a simulation run. First the callers keep asking, and every request
+//! must end. Then they stop, and all credit must return to the roots.
 
 use core::time::Duration;
 
 use rm_core::driver::Driver;
 use rm_core::resource::ResourceType;
+use rm_core::time::Time;
 
 use super::Extra;
 use super::callers::Caller;
@@ -12,51 +13,77 @@ use super::driver::Fault;
 use super::incarnation::RegistrationSource;
 use super::network::Arrival;
 use super::plan::LEASE;
-use super::process::Input;
+use super::process::{Input, Process};
+use super::report::Check;
 use super::world::World;
 
-/// Maximum time after the last fault for all requests to be granted.
-pub(super) const HEALED: Duration = Duration::from_secs(60);
-/// Maximum number of attempts to return all credit to the roots. An attempt can fail if a recently
-/// evicted member rejoins in the middle of it.
-const RETURN_ATTEMPTS_MAX: usize = 3;
+/// Maximum time after the last fault for all earlier requests to end, and all excuses to expire.
+const HEALED: Duration = Duration::from_secs(60);
+/// How long the callers keep asking after the last excuse has expired.
+const CALM: Duration = Duration::from_secs(5);
 /// The time allowed for the remaining credit to return to the roots.
 const SETTLED: Duration = Duration::from_secs(5);
 
 impl<T: ResourceType> World<T> {
-    /// Runs the final phase and checks that the cluster recovers after all faults have ended.
-    pub(super) fn settle(&mut self) -> Result<(), Fault> {
+    /// Lets the callers keep asking after the faults. Checks that the earlier requests end, and
+    /// continues until the faults have excused nothing for a while.
+    pub(super) fn stay_busy(&mut self) -> Result<(), Fault> {
         let healed = self.now;
         self.out.note(|| "all faults have ended".into());
-        self.is_closing = true;
-        for process in &mut self.processes {
-            if let Some(live) = &mut process.live {
-                live.callers.iter_mut().for_each(|it| it.hurry(healed));
-                live.borrower.backlog.end();
-                if let Some(lending) = &mut live.lending {
-                    lending.backlog.end();
-                }
-            }
+        self.plan.calm_down();
+        self.hurry();
+
+        let has_recovered = |world: &Self| {
+            world.excuses.end() < world.now && !world.waits_since(healed) && world.is_ready()
+        };
+        self.go_on(healed.after(HEALED), has_recovered)?;
+        self.out.counts.longest_healing = self.now.since(healed);
+        if !has_recovered(self) {
+            return Err(Fault(self.describe_stuck_processes()));
         }
-        self.go_on(healed.after(HEALED), |world| world.is_quiet())?;
-        let waited = self.now.since(healed);
-        self.out.counts.longest_healing = waited;
+
+        self.out
+            .note(|| "the faults excuse nothing any longer".into());
+        self.out.counts.coverage.on_applied(Check::Progress);
+        let end = self.now.after(CALM).max(self.overlaps_shown_at());
+        self.go_on(end, |_| false)
+    }
+
+    /// Stops the callers, and checks that all requests end and all credit returns.
+    pub(super) fn settle(&mut self) -> Result<(), Fault> {
+        self.is_closing = true;
+        self.hurry();
+        self.go_on(self.now.after(LEASE), Self::is_quiet)?;
         if !self.is_quiet() {
             return Err(Fault(self.describe_stuck_processes()));
         }
-        self.go_on(self.now.after(LEASE * 2), Self::has_no_backlog)?;
-        let mut is_returned = Ok(());
-        for _ in 0..RETURN_ATTEMPTS_MAX {
-            is_returned = self.return_all_credit();
-            if is_returned.is_ok() {
-                break;
-            }
-        }
-        is_returned
+
+        self.out.counts.coverage.on_applied(Check::Returns);
+        self.return_all_credit()
     }
 
-    /// Waits one lease duration, so that loans unknown to the current roots expire. Then returns
-    /// all unused credit and checks that it reaches the roots.
+    /// Makes all holders release their locks.
+    fn hurry(&mut self) {
+        let lives = self
+            .processes
+            .iter_mut()
+            .flat_map(|process| &mut process.live);
+        for caller in lives.flat_map(|live| &mut live.callers) {
+            caller.hurry(self.now);
+        }
+    }
+
+    /// Returns `true` if a request that was made by `time` is still waiting.
+    fn waits_since(&self, time: Time) -> bool {
+        self.processes
+            .iter()
+            .flat_map(|process| &process.live)
+            .flat_map(|live| &live.callers)
+            .filter_map(Caller::waiting_since)
+            .any(|since| since <= time)
+    }
+
+    /// Returns all unused credit, and checks that it reaches the roots.
     fn return_all_credit(&mut self) -> Result<(), Fault> {
         // The idle lease of a client that has crashed lasts for eight leases.
         let leases = if self.plan.has(Extra::IdleLeases) {
@@ -64,7 +91,7 @@ impl<T: ResourceType> World<T> {
         } else {
             3
         };
-        self.go_on(self.now.after(LEASE * leases), Self::is_known)?;
+        self.go_on(self.now.after(LEASE * leases), Self::has_only_live_debtors)?;
         for process in &mut self.processes {
             if let Some(live) = &mut process.live {
                 live.borrower.fake_host.set(process.clock, self.now);
@@ -81,25 +108,27 @@ impl<T: ResourceType> World<T> {
             }));
         }
         self.go_on(self.now.after(SETTLED), |_| false)?;
+
+        // The borrower lists shrink after the returns.
+        self.go_on(self.now.after(LEASE * leases), Self::is_known)?;
         if !self.is_known() {
             return Err(Fault("a lender is still waiting".into()));
         }
         self.check_all_returned()
     }
 
-    /// Returns `true` if no borrower's claims are delayed any longer.
-    fn has_no_backlog(&self) -> bool {
-        let mut lives = self.processes.iter().flat_map(|process| &process.live);
-        lives.all(|live| !live.borrower.fake_host.is_congested())
-    }
-
     /// Returns `true` if all callers are idle and every member is ready to lend.
     fn is_quiet(&self) -> bool {
+        let lives = self.processes.iter().flat_map(|process| &process.live);
+        lives.flat_map(|live| &live.callers).all(Caller::is_idle) && self.is_ready()
+    }
+
+    /// Returns `true` if every member is ready to lend, and every process has its sessions.
+    fn is_ready(&self) -> bool {
         self.processes.iter().all(|process| {
             let Some(live) = &process.live else {
                 return false;
             };
-            let is_idle = live.callers.iter().all(Caller::is_idle);
             let is_active = |it: &super::driver::Lending| it.lender.is_active();
             let lends = match live.seat {
                 RegistrationSource::Client => true,
@@ -107,27 +136,28 @@ impl<T: ResourceType> World<T> {
                     live.lending.as_ref().is_some_and(is_active)
                 }
             };
-            is_idle && lends && live.borrower.is_settled()
+            lends && live.borrower.is_settled()
         })
     }
 
-    /// Returns `true` if every member has sent its handover report to all other members and is no
-    /// longer waiting for unknown loans to expire.
+    /// Returns `true` if the sessions of all dead processes have ended.
+    fn has_only_live_debtors(&self) -> bool {
+        let mut lendings = self.processes.iter().filter_map(Process::lending);
+        lendings.all(|lending| lending.debtors() == self.processes.len())
+    }
+
+    /// Returns `true` if no member has anything left to report or to wait for.
     fn is_known(&self) -> bool {
-        let lives = self.processes.iter().flat_map(|process| &process.live);
-        let mut lendings = lives.filter_map(|live| live.lending.as_ref());
-        let borrowers = self.processes.len();
-        lendings.all(|lending| {
-            // Once the sessions of dead processes have ended, each member has exactly one debtor
-            // per process.
-            lending.lender.next_tick().is_none() && lending.debtors() == borrowers
-        })
+        let mut lendings = self.processes.iter().filter_map(Process::lending);
+        self.has_only_live_debtors() && lendings.all(|lending| lending.lender.next_tick().is_none())
     }
 
     fn describe_stuck_processes(&self) -> String {
         use core::fmt::Write as _;
-        let leases = HEALED.as_secs_f64() / LEASE.as_secs_f64();
-        let mut words = format!("{leases:.1} leases after the last fault ended:");
+        let mut words = String::from("the cluster does not recover:");
+        if self.now <= self.excuses.end() {
+            words.push_str(" a resource is still troubled;");
+        }
         for process in &self.processes {
             let name = process.name.escape_ascii();
             let Some(live) = &process.live else {

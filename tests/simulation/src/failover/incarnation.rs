@@ -273,6 +273,18 @@ impl<T: ResourceType> Live<T> {
         Ok(())
     }
 
+    /// Ends the faults that are injected inside the process.
+    pub(super) fn end_faults(&mut self, local: Time) {
+        self.borrower.is_next_renewal_late = false;
+        self.borrower.backlog.end();
+        if let Some(client) = &mut self.borrower.relayed {
+            client.repair(local);
+        }
+        if let Some(lending) = &mut self.lending {
+            lending.backlog.end();
+        }
+    }
+
     /// Returns `true` if the process has left the cluster gracefully.
     pub(super) fn has_left(&self) -> bool {
         matches!(&self.seat, RegistrationSource::Coordinated(machine) if machine.has_left())

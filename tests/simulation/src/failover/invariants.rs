@@ -1,8 +1,6 @@
 //! The invariants that are checked after every event of a simulation run, and packet formatting for
 //! traces.
 
-use core::time::Duration;
-
 use rm_core::credit::Credit as _;
 use rm_core::error::LostReason;
 use rm_core::handover::history::PAST_MAX;
@@ -13,39 +11,46 @@ use rm_core::view::{Member, View};
 use rm_protocol::session::packet::Body;
 use smallvec::SmallVec;
 
+use super::Extra;
 use super::callers::{Hold, HoldRecord};
 use super::driver::Fault;
 use super::incarnation::RegistrationSource;
 use super::plan::LEASE;
 use super::process::Process;
+use super::report::{Check, Coverage};
 use super::world::World;
-use super::{Extra, Kind};
 
+pub(super) use self::denials::{Demand, Demands, Denial};
+use self::promptness::CLAIMS_TIMEOUT;
+
+mod denials;
+mod lost_holds;
+mod promptness;
 mod waits;
-
-/// Maximum time for other members to acknowledge that they have recorded a wider summary, if no fault
-/// is injected.
-const LIST_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Maximum time that live debtors may take to claim their credit after a new root becomes active.
-const CLAIMS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<T: ResourceType> World<T> {
     /// Checks the invariants that must hold at all times.
     pub(super) fn check(&mut self) -> Result<(), Fault> {
+        self.observe_view();
+        self.observe_faults_if_due();
         self.excuse_overlaps();
-        if self.check_holds()? {
+
+        let mut coverage = core::mem::take(&mut self.out.counts.coverage);
+        if self.check_holds(&mut coverage)? {
             self.out.count("overlap of limits");
+            coverage.on_excused(Check::OneLimit);
         }
+        self.out.counts.coverage = coverage;
+
         self.check_closed_loans()?;
-        if self.plan.has(Extra::OrderlyChanges) && self.plan.keeps_holds {
-            self.check_no_hold_is_lost()?;
-        }
+        self.check_lost_holds()?;
+        self.check_denials()?;
         self.check_notifications()?;
         for resource in 0..self.keys.len() {
             self.check_loans(resource)?;
         }
         self.count_summarized_waits();
+        self.check_promptness()?;
         self.check_members()
     }
 
@@ -102,7 +107,9 @@ impl<T: ResourceType> World<T> {
             let was_released = matches!(
                 held.why_lost(),
                 Some(LostReason::Revoked | LostReason::NotConfirmed)
-            ) && self.released.contains(&record.resource);
+            ) && self.excuses.resources[record.resource]
+                .released_at
+                .is_some();
             return Ok(!was_released && local < record.promised.get());
         };
 
@@ -131,21 +138,29 @@ impl<T: ResourceType> World<T> {
 
     /// Checks that no two holds on the same resource conflict before their promised deadlines.
     /// Returns `true` if two limits of a semaphore have an excused overlap.
-    fn check_holds(&self) -> Result<bool, Fault> {
+    fn check_holds(&self, coverage: &mut Coverage) -> Result<bool, Fault> {
         let mut holds = SmallVec::<[((usize, usize), &HoldRecord<T>); 12]>::new();
         for process in &self.processes {
             let callers = process.live.iter().flat_map(|live| &live.callers);
             for (number, caller) in callers.enumerate() {
                 if let Some(hold) = caller.hold()
                     && self.is_promised(process, &hold)?
-                    && !self.is_unprotected(process, &hold)
                 {
-                    holds.push(((process.index, number), hold.record));
+                    match self.is_unprotected(process, &hold) {
+                        true => coverage.on_excused(Check::Exclusion),
+                        false => holds.push(((process.index, number), hold.record)),
+                    }
                 }
             }
         }
 
         let (has_limits, mut has_overlap) = (self.plan.has(Extra::TwoLimits), false);
+        if holds.len() > 1 {
+            coverage.on_applied(Check::Exclusion);
+            if has_limits {
+                coverage.on_applied(Check::OneLimit);
+            }
+        }
         for (index, one) in holds.iter().enumerate() {
             for other in &holds[..index] {
                 has_overlap |= has_limits && self.check_one_limit(one.1, other.1)?;
@@ -183,25 +198,55 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
+    /// Records the coordinator's view, if it is new.
+    fn observe_view(&mut self) {
+        let Some(stored) = &self.coordinator.store().snapshot().view else {
+            return;
+        };
+        if self.last_view.as_ref().map(View::epoch) == Some(stored.value.epoch()) {
+            return;
+        }
+
+        let view = stored.value.clone();
+        self.observe_faults();
+        self.out.counts.views += 1;
+        self.out
+            .note(|| format!("new view: {view}, after {:?}", self.excuses.lists));
+
+        let former = self.last_view.iter().flat_map(View::members);
+        let gone: Vec<_> = former.map(Member::id).filter(|id| !view.has(*id)).collect();
+        let mut failed = gone.clone();
+        failed.retain(|id| !self.out.handed_over.contains(id));
+        let former = self
+            .last_view
+            .as_ref()
+            .map_or(0, |view| view.members().len());
+        self.excuses
+            .lists
+            .on_view(self.now, &view, former, failed.len());
+        self.is_complete &= gone.is_empty() && self.out.counts.views <= PAST_MAX as u64;
+
+        for resource in 0..self.keys.len() {
+            if failed
+                .iter()
+                .any(|&id| self.roots.contains(&(resource, id)))
+            {
+                self.forget_revocations(resource);
+            }
+            if let Some(root) = view.root_id(T::ID, &self.keys[resource]) {
+                self.roots.insert((resource, root));
+            }
+        }
+        self.last_view = Some(view);
+        self.view_since = self.now;
+        self.observe_faults();
+    }
+
     /// Checks that the current view contains every member that considers its membership valid.
-    fn check_members(&mut self) -> Result<(), Fault> {
-        let stored = self.coordinator.store().snapshot().view.as_ref();
-        let Some(view) = stored.map(|stored| &stored.value) else {
+    fn check_members(&self) -> Result<(), Fault> {
+        let Some(view) = &self.last_view else {
             return Ok(());
         };
-        let mut is_ledger_lost = false;
-        if self.last_view.as_ref().map(View::epoch) != Some(view.epoch()) {
-            self.out.counts.views += 1;
-            let view = view.clone();
-            self.out.note(|| format!("new view: {view}"));
-            let former = self.last_view.iter().flat_map(View::members);
-            let gone: Vec<_> = former.map(Member::id).filter(|id| !view.has(*id)).collect();
-            is_ledger_lost = gone.iter().any(|id| !self.out.handed_over.contains(id));
-            let is_growing = gone.is_empty();
-            self.is_complete &= is_growing && self.out.counts.views <= PAST_MAX as u64;
-            self.last_view = Some(view);
-            self.view_since = self.now;
-        }
         for process in &self.processes {
             let Some(live) = &process.live else {
                 continue;
@@ -215,54 +260,10 @@ impl<T: ResourceType> World<T> {
                 return Err(Fault(format!("{name} considers itself in {view}")));
             }
         }
-        if is_ledger_lost {
-            self.forget_revocations();
+        match self.is_complete {
+            true => self.check_no_grace_wait(),
+            false => Ok(()),
         }
-        if self.is_complete {
-            self.check_no_grace_wait()?;
-        }
-        if self.plan.kind == Kind::Heirs {
-            self.check_successors()?;
-            self.check_activation()?;
-        }
-        // Check that grants are recorded promptly, but only if no fault was injected. A
-        // fault can delay the acknowledgment that they wait for.
-        if self.plan.keeps_holds && self.out.counts.faults.is_empty() {
-            self.check_grants_are_recorded()?;
-        }
-        Ok(())
-    }
-
-    /// Checks that a new root does not wait for old leases to expire if all borrowers are alive and
-    /// have claimed their credit.
-    fn check_successors(&self) -> Result<(), Fault> {
-        for process in &self.processes {
-            let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());
-            let local = process.clock.read(self.now);
-            if let Some(lending) = lending.filter(|lending| lending.lender.is_active())
-                && let left = lending.lender.grace(local)
-                && (LEASE / 100..LEASE - CLAIMS_TIMEOUT).contains(&left)
-            {
-                let name = process.name.escape_ascii();
-                return Err(Fault(format!(
-                    "{name} waits {left:?} longer for credit that has already been claimed"
-                )));
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks that no grant is stuck because its root cannot announce it to another member.
-    fn check_grants_are_recorded(&self) -> Result<(), Fault> {
-        for process in &self.processes {
-            let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());
-            let local = process.clock.read(self.now);
-            if lending.is_some_and(|it| it.lender.keeps_borrowers_waiting(local, LIST_TIMEOUT)) {
-                let name = process.name.escape_ascii();
-                return Err(Fault(format!("{name} keeps borrowers waiting")));
-            }
-        }
-        Ok(())
     }
 
     /// Checks that no root waits for old leases to expire. Applies only if no member has ever left,

@@ -11,6 +11,7 @@ mod callers;
 mod checks;
 mod claims;
 mod driver;
+mod excuses;
 mod extras;
 mod fake_host;
 mod faults;
@@ -34,7 +35,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use self::extras::Extra;
 use self::plan::Plan;
-pub use self::report::Counts;
+pub use self::report::{Check, Counts, Coverage};
 use rm_core::resource::ResourceType;
 use rm_core::testing::panic_text;
 use rm_core::testing::random::Random;
@@ -51,12 +52,12 @@ pub enum Kind {
     Moves,
     /// A standalone server that crashes and restarts.
     Standalone,
-    /// Members crash and restart, with no other faults. No client may lose a hold.
+    /// Members crash and restart, with no other faults.
     Deaths,
     /// Like `Deaths`, but members borrow nothing themselves. Every borrower of a crashed member
     /// therefore survives and can claim its credit from the new root.
     Heirs,
-    /// A standalone server that restarts quickly. No client may lose a hold.
+    /// A standalone server that restarts quickly.
     Restarts,
     /// All kinds of faults, plus an operator who revokes locks without waiting for their holders.
     /// Until the holders find out, only fencing tokens protect the resource.

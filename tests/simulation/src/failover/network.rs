@@ -14,6 +14,9 @@ use rm_core::time::Time;
 use rm_core::view::{RootId, View};
 use rm_protocol::session::packet::{Body, Packet};
 
+/// The longest delay that is no fault.
+const PROMPT_MAX: Duration = Duration::from_millis(100);
+
 /// The ID of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ConnectionId(pub(super) u64);
@@ -108,6 +111,8 @@ pub(super) struct Network {
     counter: u64,
     /// For each sender and receiver, the time until which traffic is blocked.
     cut: Vec<Vec<Time>>,
+    /// For each sender and receiver, the time until which a packet is unusually late.
+    slow: Vec<Vec<Time>>,
 }
 
 impl Network {
@@ -119,6 +124,7 @@ impl Network {
             connections: BTreeMap::new(),
             counter: 0,
             cut: vec![vec![Time::ZERO; processes]; processes],
+            slow: vec![vec![Time::ZERO; processes]; processes],
         }
     }
 
@@ -134,9 +140,25 @@ impl Network {
         }
     }
 
-    /// Heals all partitions.
+    pub(super) fn is_cut(&self, now: Time, from: usize, to: usize) -> bool {
+        now < self.cut[from][to]
+    }
+
+    /// Returns `true` if a packet from `from` to `to` is unusually late, or was just lost.
+    pub(super) fn is_slow(&self, now: Time, from: usize, to: usize) -> bool {
+        now < self.slow[from][to]
+    }
+
+    /// Returns `true` if packets pass promptly between two processes, in both directions.
+    pub(super) fn is_clear(&self, now: Time, one: usize, other: usize) -> bool {
+        let is_impaired = |from, to| self.is_cut(now, from, to) || self.is_slow(now, from, to);
+        !is_impaired(one, other) && !is_impaired(other, one)
+    }
+
+    /// Heals all partitions, and ends the rare delays.
     pub(super) fn repair(&mut self, now: Time) {
-        for cut in self.cut.iter_mut().flatten() {
+        self.delays.rare_percent = 0;
+        for cut in self.cut.iter_mut().chain(&mut self.slow).flatten() {
             *cut = now.min(*cut);
         }
         // Deliver the delayed messages soon, preserving their order.
@@ -180,6 +202,10 @@ impl Network {
         } else {
             delay
         };
+        if delay > PROMPT_MAX {
+            let slow = &mut self.slow[sender][end.process];
+            *slow = now.after(delay).max(*slow);
+        }
         let at = now.after(delay).max(end.last);
         end.last = at;
         end.queue.push_back(what);
@@ -244,6 +270,10 @@ impl Network {
         };
         let end = &ends[side as usize];
         if !end.is_closed {
+            // The connection is useless until this end has noticed the break.
+            let slow = &mut self.slow[ends[side.other() as usize].process][end.process];
+            *slow = now.after(delay.max(PROMPT_MAX)).max(*slow);
+
             let flight = InTransit {
                 from: end.process,
                 to: end.process,

@@ -6,6 +6,10 @@ use core::time::Duration;
 use rm_core::credit::Opaque;
 use rm_core::message::{Message, Unclaimed};
 
+pub use self::coverage::{Check, Coverage};
+
+mod coverage;
+
 /// Event counters for one or more simulation runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -65,9 +69,11 @@ pub struct Counts {
     pub faults: std::collections::BTreeMap<&'static str, u64>,
     /// The longest wait of any request without a timeout.
     pub longest_wait: Duration,
-    /// The longest recovery time, measured from the end of all faults until all callers were idle
-    /// and all members were ready to lend.
+    /// The longest recovery time, measured from the end of all faults until the faults excused nothing
+    /// and all earlier requests had ended.
     pub longest_healing: Duration,
+    /// The checks that have applied.
+    pub coverage: Coverage,
 }
 
 impl Counts {
@@ -117,6 +123,7 @@ impl Counts {
             faults,
             longest_wait,
             longest_healing,
+            coverage,
         } = other;
         self.schedules += schedules;
         self.events += events;
@@ -148,6 +155,7 @@ impl Counts {
         }
         self.longest_wait = self.longest_wait.max(*longest_wait);
         self.longest_healing = self.longest_healing.max(*longest_healing);
+        self.coverage.add(coverage);
     }
 }
 
@@ -191,6 +199,7 @@ impl fmt::Display for Counts {
             f,
             "  longest wait {:?}, {:?} of it after the faults; faults: {:?}",
             self.longest_wait, self.longest_healing, self.faults
-        )
+        )?;
+        self.coverage.fmt(f)
     }
 }

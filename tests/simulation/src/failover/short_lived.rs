@@ -70,20 +70,4 @@ impl<T: ResourceType> World<T> {
         }
         Ok(())
     }
-
-    /// Checks that every hold is still valid.
-    pub(super) fn check_no_hold_is_lost(&self) -> Result<(), Fault> {
-        for process in &self.processes {
-            let local = process.clock.read(self.now);
-            for caller in process.live.iter().flat_map(|live| &live.callers) {
-                if let Some(hold) = caller.hold()
-                    && hold.held.valid_until() <= Some(local)
-                {
-                    let name = process.name.escape_ascii();
-                    return Err(Fault(format!("an orderly change costs {name} its lock")));
-                }
-            }
-        }
-        Ok(())
-    }
 }

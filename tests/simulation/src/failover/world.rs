@@ -11,10 +11,12 @@ use rm_core::resource::ResourceType;
 use rm_core::testing::random::Random;
 use rm_core::time::Time;
 use rm_core::view::{RootId, View};
+use rm_protocol::cluster::borrower::STARTUP_MAX;
 
 use super::callers::Stage;
 use super::checks::Oracle;
 use super::driver::{Fault, Out, Outbox};
+use super::excuses::Excuses;
 use super::fake_host::Clock;
 use super::faults::Faults;
 use super::incarnation::{RegistrationSource, Ticket};
@@ -51,8 +53,9 @@ pub(super) struct World<T: ResourceType> {
     pub(super) keys: Vec<ResourceKey>,
     pub(super) oracle: Oracle<T>,
     pub(super) closed_loans: Vec<ClosedLoan>,
-    /// The resources that an operator has released by force, or whose claim was rightly refused.
-    pub(super) released: BTreeSet<usize>,
+    pub(super) excuses: Excuses,
+    /// Each resource, with each member that has been its root.
+    pub(super) roots: BTreeSet<(usize, RootId)>,
     requests: Requests,
     /// The time of each process's next step.
     due: Vec<Time>,
@@ -61,8 +64,6 @@ pub(super) struct World<T: ResourceType> {
     pub(super) trusted: Vec<Vec<(T::Credit, Time)>>,
     /// The time until which a hold may start although another limit of its name is held.
     pub(super) overlaps_until: Time,
-    /// The time until which a member may wait for loans whose possible holders are unknown.
-    pub(super) unlisted_until: Time,
     pub(super) is_closing: bool,
     pub(super) last_view: Option<View>,
     /// The time at which `last_view` was written.
@@ -114,8 +115,9 @@ impl<T: ResourceType> World<T> {
             trace: is_traced.then(Vec::new),
             ..Outbox::default()
         };
-        let plan_kind = plan.kind;
         Self {
+            excuses: Excuses::new(plan.members, count, keys.len()),
+            is_complete: !plan.is_standalone(),
             plan,
             random,
             now: Time::from_nanos(1_000_000_000),
@@ -128,20 +130,20 @@ impl<T: ResourceType> World<T> {
             keys,
             oracle,
             closed_loans: Vec::new(),
-            released: BTreeSet::new(),
+            roots: BTreeSet::new(),
             requests: Vec::new(),
             overlaps_until: Time::ZERO,
-            unlisted_until: Time::ZERO,
             is_closing: false,
             last_view: None,
             view_since: Time::ZERO,
-            is_complete: !matches!(plan_kind, Kind::Standalone | Kind::Restarts),
         }
     }
 
     /// Runs the simulation: injects faults, ends them, and checks that the cluster recovers.
     pub(super) fn run(&mut self) -> Result<(), Fault> {
         self.out.counts.schedules = 1;
+        self.out.counts.coverage.begin();
+
         // In the `Heirs` scenario, which crashes members that borrow nothing, the last client
         // starts only after the first crash.
         let last = self.processes.len() - usize::from(self.plan.kind == Kind::Heirs);
@@ -156,22 +158,29 @@ impl<T: ResourceType> World<T> {
             if next >= end {
                 break;
             }
+            self.observe_faults();
             faults.strike(self)?;
+            self.observe_faults();
         }
+        self.observe_faults();
         faults.heal(self)?;
-        self.outlast_overlaps()?;
+        self.stay_busy()?;
         self.settle()
     }
 
     /// Starts or restarts a process with fresh in-memory state.
     pub(super) fn start(&mut self, index: usize) -> Result<(), Fault> {
-        self.excuse_saved_loans(index);
+        // The process has no sessions yet.
+        for resource in 0..self.keys.len() {
+            self.excuses
+                .on_trouble(resource, self.now.after(STARTUP_MAX));
+        }
 
         let (boot, run) = (self.random.next_u64(), self.random.next_u64());
         let process = &mut self.processes[index];
         process.lacks_type =
             self.plan.has(Extra::MixedTypes) && index < self.plan.members && run % 3 == 0;
-        let is_alone = matches!(self.plan.kind, Kind::Standalone | Kind::Restarts);
+        let is_alone = self.plan.is_standalone();
         let seat = if index >= self.plan.members {
             RegistrationSource::Client
         } else if is_alone {
@@ -183,19 +192,23 @@ impl<T: ResourceType> World<T> {
             .note(|| format!("{} starts", process.name.escape_ascii()));
         process.start(self.now, &self.plan, &self.keys, Some(seat), boot);
         if index >= self.plan.members {
-            let is_relay = self.plan.has(Extra::Relays) && index == self.plan.members;
-            if self.plan.has(Extra::ShortLivedClients) && !is_relay {
+            if self.plan.has(Extra::ShortLivedClients) && !self.plan.is_relay(index) {
                 self.start_short_lived(index);
             }
             return Ok(());
         }
         if is_alone {
             let lease = if self.plan.changes_lease && self.random.percent(50) {
-                LEASE * 2 / 3
+                self.plan.shortest_lease()
             } else {
                 LEASE
             };
-            return process.found(self.now, &self.plan, lease, &mut self.out);
+            process.found(self.now, &self.plan, lease, &mut self.out)?;
+            self.view_since = self.now;
+            if process.disk.borrowers.is_none() && process.disk.epoch != FIRST_EPOCH {
+                self.excuses.lists.on_lost(self.now);
+            }
+            return Ok(());
         }
         self.coordinator.connect(self.now, index);
         Ok(())
@@ -219,14 +232,19 @@ impl<T: ResourceType> World<T> {
         let has_saved =
             (process.saved.as_ref()).is_some_and(|saved| saved.epoch == Some(process.disk.epoch));
         if index == 0 && self.plan.members == 1 && !has_saved {
-            self.forget_revocations();
+            (0..self.keys.len()).for_each(|resource| self.forget_revocations(resource));
         }
+        self.excuses.on_stop(self.now);
+        self.oracle
+            .demands
+            .end(self.now, |(process, _)| process == index);
 
         let process = &mut self.processes[index];
         process.live = None;
         process.inbox.clear();
         self.network.forget(self.now, index, is_told);
         self.coordinator.forget(index);
+        self.observe_faults();
     }
 
     /// Runs the simulation until time `until`, or until `is_over` returns `true`.
@@ -329,16 +347,22 @@ impl<T: ResourceType> World<T> {
             })
             .collect();
         self.note_work(index);
+        let overruns = self.out.counts.overruns;
         let mut stage = Stage {
             now: self.now,
             plan: &self.plan,
             keys: &self.keys[..self.processes[index].used_keys],
             random: &mut self.random,
             oracle: &mut self.oracle,
+            excuses: &self.excuses,
             out: &mut self.out,
             is_closing: self.is_closing,
         };
         self.processes[index].work(&mut stage, &mut self.requests)?;
+        if self.out.counts.overruns > overruns {
+            self.excuses.overrun_at = Some(self.now);
+            self.excuses.on_lost_session(self.now);
+        }
         self.check_claims(index)?;
         self.check_wait(index)?;
         self.survey(index)?;
@@ -455,10 +479,7 @@ impl<T: ResourceType> World<T> {
                     self.answer_as_other_service(index, ends[1].0);
                 }
                 Out::Detour(from, to, body) => {
-                    if let Some(process) = self
-                        .process_of(to)
-                        .filter(|_| self.plan.has(Extra::BrokenLinks))
-                    {
+                    if let Some(process) = self.process_of(to) {
                         let (index, arrival) = (process.index, Arrival::Detour(from, to, body));
                         // No partition applies to a message from a process to itself.
                         self.network.post(self.now, index, index, arrival);

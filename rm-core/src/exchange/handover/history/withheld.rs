@@ -43,14 +43,4 @@ impl History {
         let mut activations = earlier.filter_map(|past| past.activation.as_ref());
         activations.any(|activation| activation.unclaimed_elsewhere.has_listed(now))
     }
-
-    /// Returns `true` if a view has valid loans of a failed root whose borrowers are unknown.
-    #[cfg(feature = "testing")]
-    pub fn lacks_list(&self, now: Time) -> bool {
-        let mut activations = self.past.iter().filter_map(|past| past.activation.as_ref());
-        activations.any(|activation| match activation.lost {
-            MissingLedger::Unknown(peer, _) => activation.unclaimed.is_unlisted(now, peer),
-            MissingLedger::Free | MissingLedger::Doubtful => false,
-        })
-    }
 }

@@ -11,9 +11,10 @@ use rm_core::time::Time;
 use super::{ClaimWait, Lender};
 
 impl Lender {
-    /// Returns `true` if this member has started a wait for which no borrower list applies.
-    pub fn lacks_borrower_list(&self, now: Time) -> bool {
-        self.history.lacks_list(now) || self.renewals.floor.predates_view
+    /// Returns `true` if a loan of a former root has been neither claimed nor reclaimed.
+    pub fn has_inherited_loans(&self, now: Time) -> bool {
+        let mut pseudo_debtors = self.pseudo_debtors.peers();
+        pseudo_debtors.any(|peer| !self.history.is_idle(peer)) || self.stores_loans(now)
     }
 
     /// Returns how long loans without a known holder remain, in the history or in the ledgers of

@@ -9,13 +9,11 @@ use std::sync::Arc;
 use rm_core::credit::{Classes, Credit as _, Level as _};
 use rm_core::owner::Precedence;
 use rm_core::resource::ResourceType;
-use rm_core::runtime::{AcquireError, Convert, Handle, Held, WaitMode};
+use rm_core::runtime::{Convert, Handle, Held, WaitMode};
+use rm_core::time::Time;
 
 use super::super::Extra;
-use super::{
-    Caller, Fault, HURRIED, HoldRecord, Holding, Local, Stage, WakeFlag, begin, check_denial,
-    draw_wait_mode,
-};
+use super::{Caller, Denial, Fault, HURRIED, HoldRecord, Holding, Local, Stage, WakeFlag, begin};
 
 /// A conversion in progress. The hold keeps its credit until the conversion is granted.
 pub(in crate::failover) struct Conversion<T: ResourceType> {
@@ -25,6 +23,7 @@ pub(in crate::failover) struct Conversion<T: ResourceType> {
     target: T::Credit,
     target_classes: Classes,
     former_token: u64,
+    pub(super) since: Time,
     is_bounded: bool,
 }
 
@@ -47,7 +46,9 @@ impl<T: ResourceType> Conversion<T> {
             .note(|| format!("  caller {name:?} converts to {level:?} instead"));
 
         let former_token = held.fence();
-        let wait_mode = draw_wait_mode(stage.random.below(8), stage.random);
+        stage.on_demand(name, holding.record.resource, &level);
+        let choice = stage.random.below(8);
+        let wait_mode = stage.draw_wait_mode(choice);
         let mut future = held.into_convert(level).wait_mode(wait_mode);
         if stage.plan.has(Extra::ConversionsInTurn) && stage.random.percent(70) {
             stage.out.count("conversion in turn");
@@ -61,6 +62,7 @@ impl<T: ResourceType> Conversion<T> {
             target,
             target_classes,
             former_token,
+            since: stage.now,
             is_bounded: wait_mode != WaitMode::Forever,
         })
     }
@@ -85,9 +87,13 @@ impl<T: ResourceType> Conversion<T> {
 
         let (held, former) = (self.future.into_held(), self.record);
         if let Err(why) = outcome {
-            if !matches!(why, AcquireError::WouldDeadlock { .. }) {
-                check_denial(name, &why, self.is_bounded, stage)?;
-            }
+            stage.on_denial(Denial {
+                caller: name,
+                resource: former.resource,
+                since: self.since,
+                is_bounded: self.is_bounded,
+                why,
+            });
             return Ok(resume(Holding::new(held, former, HURRIED, stage)));
         }
 
@@ -103,6 +109,7 @@ impl<T: ResourceType> Conversion<T> {
             former.since,
         );
         record.promised.set(former.promised.get());
+        record.is_lost.set(former.is_lost.get());
         begin(name, held, record, is_new_token, local, stage).map(resume)
     }
 }

@@ -100,6 +100,20 @@ impl Backlog {
         self.random = None;
     }
 
+    /// Returns how long a renewal may wait for a narrow link: to be sent, to be answered, and behind
+    /// the previous renewal.
+    pub(crate) fn renewal_delay(&self) -> Duration {
+        match self.is_narrow {
+            true => 3 * BALLAST_TIME,
+            false => Duration::ZERO,
+        }
+    }
+
+    /// Returns `true` if a report has yet to arrive completely.
+    pub(crate) fn is_delaying(&self, now: Time) -> bool {
+        self.complete_at.values().any(|&at| now < at)
+    }
+
     /// Returns the duration of the next transfer.
     pub(super) fn delay(&mut self) -> Duration {
         let quarters = (self.random.as_mut()).map_or(0, |random| random.pick(&[0, 0, 0, 2, 5, 7]));

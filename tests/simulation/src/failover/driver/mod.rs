@@ -36,6 +36,7 @@ use rm_core::view::{RootId, View};
 use rm_protocol::session::Window;
 use rm_protocol::session::packet::{Body, Packet};
 
+use super::invariants::Denial;
 use super::network::ConnectionId;
 
 /// A human-readable description of a violation.
@@ -69,6 +70,10 @@ pub(super) struct Outbox {
     pub(super) untyped_roots: Vec<RootId>,
     /// What has happened to claims during this simulation step.
     pub(super) claims: Vec<(ResourceKey, ClaimEvent)>,
+    /// The requests that have failed during this simulation step.
+    pub(super) denials: Vec<Denial>,
+    /// Whether a root has renewed orphaned loans during this simulation step.
+    pub(super) has_renewed_orphans: bool,
     /// The debtors whose latest want for a resource was an increment.
     pub(super) incrementing: BTreeSet<(Incarnation, ResourceKey)>,
 }

@@ -1,7 +1,7 @@
 //! A client that borrows through the process's borrower, which then acts as a relay.
 //!
-//! Both have one clock, and exchange a burst of messages without a delay. The client's session is
-//! reduced to its lease, which the relay's domain limits.
+//! Both have one clock, and exchange messages without a delay unless their link is cut. The client's
+//! session is reduced to its lease, which the relay's domain limits.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -18,20 +18,14 @@ use rm_protocol::cluster::borrower::Debtors;
 use super::super::extras::is_idle_recall;
 use super::super::fake_host::DriftingHost;
 use super::super::plan::LEASE;
+use super::super::report::Check;
 use super::{Fault, Outbox};
 
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Maximum number of messages in one instant. Without a pause after them, no timer or other message
-/// could end an exchange that repeats itself.
-const BURST_MAX: u32 = 1_000;
-
-/// The pause after a full burst.
-const PAUSE: Duration = Duration::from_millis(10);
-
-/// Maximum number of consecutive full bursts. They outlast the wait of an expired request for its
-/// denial, so more of them indicate a livelock.
-const BURSTS_MAX: u32 = 100;
+/// Maximum number of messages in one instant. These messages take no time, so a livelock would never
+/// reach the limit on events.
+const BURST_MAX: u32 = 10_000;
 
 /// The ID before that of the first session. The relay's own sessions have lower IDs.
 const FIRST_PEER: u64 = 1 << 32;
@@ -45,6 +39,7 @@ pub(in crate::failover) struct RelayedClient {
     renew_at: Time,
     host: Arc<DriftingHost>,
     burst: Burst,
+    link: Link,
 }
 
 /// The messages of the latest instant in which the relay or the client has sent any.
@@ -52,10 +47,22 @@ pub(in crate::failover) struct RelayedClient {
 struct Burst {
     at: Time,
     delivered: u32,
-    /// The messages that exceed [`BURST_MAX`], with their receivers.
+}
+
+/// The link between the relay and the client.
+#[derive(Debug)]
+enum Link {
+    Up,
+    Cut(Cut),
+}
+
+#[derive(Debug)]
+struct Cut {
+    until: Time,
+    /// The time at which the relay considers the client unresponsive, until that time has come.
+    silent_at: Option<Time>,
+    /// The messages that arrive when the cut ends, with their receivers.
     delayed: Vec<(PeerId, Item)>,
-    /// The number of full bursts that have directly preceded this one.
-    repetitions: u32,
 }
 
 impl RelayedClient {
@@ -68,6 +75,7 @@ impl RelayedClient {
             lease: None,
             renew_at: Time::ZERO,
             burst: Burst::default(),
+            link: Link::Up,
         }
     }
 
@@ -75,7 +83,29 @@ impl RelayedClient {
         PeerId(self.peer.0 + 1)
     }
 
-    /// Delivers a message to its receiver, or delays the message if the current burst is full.
+    /// Lets no message pass before `until`. Does nothing if the link is already cut.
+    pub(crate) fn cut(&mut self, now: Time, until: Time) {
+        if let Link::Up = self.link {
+            self.link = Link::Cut(Cut {
+                until,
+                silent_at: Some(now.after(LEASE / 2)),
+                delayed: Vec::new(),
+            });
+        }
+    }
+
+    /// Ends a cut.
+    pub(crate) fn repair(&mut self, now: Time) {
+        if let Link::Cut(cut) = &mut self.link {
+            cut.until = cut.until.min(now);
+        }
+    }
+
+    pub(super) fn is_cut(&self, now: Time) -> bool {
+        matches!(&self.link, Link::Cut(cut) if now < cut.until)
+    }
+
+    /// Delivers a message to its receiver, or delays the message while the link is cut.
     pub(super) fn send(
         &mut self,
         now: Time,
@@ -83,48 +113,43 @@ impl RelayedClient {
         (to, item): (PeerId, Item),
         out: &mut Outbox,
     ) -> Result<(), Fault> {
-        if self.burst.at != now && self.burst.delayed.is_empty() {
-            self.burst = Burst {
-                at: now,
-                ..Burst::default()
-            };
-        }
-        if self.burst.delivered == BURST_MAX {
-            self.burst.delayed.push((to, item));
+        if let Link::Cut(cut) = &mut self.link {
+            cut.delayed.push((to, item));
             return Ok(());
         }
 
+        if self.burst.at != now {
+            self.burst = Burst {
+                at: now,
+                delivered: 0,
+            };
+            out.counts.coverage.on_applied(Check::Livelock);
+        }
         self.burst.delivered += 1;
+        if self.burst.delivered > BURST_MAX {
+            return Err(Fault("a relay and its client never stop sending".into()));
+        }
         self.deliver(relay, to, item, out)
     }
 
-    /// Sends the delayed messages once their pause has ended.
-    pub(super) fn resume(
-        &mut self,
-        now: Time,
-        relay: &Domain,
-        out: &mut Outbox,
-    ) -> Result<(), Fault> {
-        if now < self.resume_at() {
+    /// Lets the relay notice a long cut, and delivers the delayed messages once the cut has ended.
+    fn watch_link(&mut self, now: Time, relay: &Domain, out: &mut Outbox) -> Result<(), Fault> {
+        let Link::Cut(cut) = &mut self.link else {
+            return Ok(());
+        };
+        if cut.silent_at.take_if(|at| *at <= now).is_some() && self.lease.is_some() {
+            Driver::of(relay).on_debtor_unresponsive(self.peer);
+        }
+        if now < cut.until {
             return Ok(());
         }
 
-        let former = core::mem::take(&mut self.burst);
-        (self.burst.at, self.burst.repetitions) = (now, former.repetitions + 1);
-        if self.burst.repetitions > BURSTS_MAX {
-            return Err(Fault("a relay and its client never stop sending".into()));
-        }
-
-        out.count("full burst at a relay");
-        let mut delayed = former.delayed.into_iter();
-        delayed.try_for_each(|message| self.send(now, relay, message, out))
-    }
-
-    fn resume_at(&self) -> Time {
-        match self.burst.delayed.is_empty() {
-            true => Time::MAX,
-            false => self.burst.at.after(PAUSE),
-        }
+        let delayed = core::mem::take(&mut cut.delayed);
+        self.link = Link::Up;
+        Driver::of(relay).on_debtor_heard(self.peer);
+        delayed
+            .into_iter()
+            .try_for_each(|message| self.send(now, relay, message, out))
     }
 
     /// Delivers a message if it belongs to the current session.
@@ -151,19 +176,32 @@ impl RelayedClient {
         delivered.map_err(|violation| Fault(format!("a relay or its client {violation}")))
     }
 
-    pub(super) fn on_time(&mut self, now: Time, relay: &Domain) {
+    pub(super) fn on_time(
+        &mut self,
+        now: Time,
+        relay: &Domain,
+        out: &mut Outbox,
+    ) -> Result<(), Fault> {
         Driver::of(&self.domain).on_deadline(now);
         if self.lease.take_if(|lease| !lease.is_good(now)).is_some() {
             Driver::of(&(self.domain)).on_creditor_down(self.relay_id(), LostReason::LeaseExpired);
             Driver::of(relay).on_debtor_down(self.peer);
             self.peer = PeerId(self.peer.0 + 2);
         }
-        if now < self.renew_at {
-            return;
-        }
+        self.watch_link(now, relay, out)?;
 
-        self.renew_at = now.after(RENEWAL_INTERVAL);
-        Driver::of(relay).review_leases();
+        if self.renew_at <= now {
+            self.renew_at = now.after(RENEWAL_INTERVAL);
+            Driver::of(relay).review_leases();
+            if let Link::Up = self.link {
+                self.renew(now, relay);
+            }
+        }
+        Ok(())
+    }
+
+    /// Extends the client's lease, or opens its next session.
+    fn renew(&mut self, now: Time, relay: &Domain) {
         let deadline = now.after(
             Driver::of(relay)
                 .lease_for(self.peer, LEASE)
@@ -184,7 +222,7 @@ impl RelayedClient {
         let deadline = Driver::of(&self.domain)
             .next_deadline()
             .unwrap_or(Time::MAX);
-        deadline.min(self.renew_at).min(self.resume_at())
+        deadline.min(self.renew_at)
     }
 }
 

@@ -1,0 +1,161 @@
+//! The check that a request fails only for a cause.
+
+use core::time::Duration;
+
+use rm_core::credit::{Classes, Credit as _};
+use rm_core::resource::ResourceType;
+use rm_core::runtime::AcquireError;
+use rm_core::semaphore_limits::split_limit;
+use rm_core::time::Time;
+
+use super::super::report::Check;
+use super::{Extra, Fault, LEASE, World};
+
+/// Maximum time for the end of a hold or request to reach every node, without a fault.
+const PROPAGATION: Duration = Duration::from_secs(1);
+
+/// The credit that a caller has requested or held.
+#[derive(Debug)]
+pub(in crate::failover) struct Demand<C> {
+    pub(in crate::failover) caller: (usize, usize),
+    pub(in crate::failover) resource: usize,
+    pub(in crate::failover) credit: C,
+    pub(in crate::failover) classes: Classes,
+    /// The time at which the caller became idle, or `Time::MAX`.
+    pub(in crate::failover) until: Time,
+}
+
+/// The demands that may have blocked a request that is still waiting.
+#[derive(Debug)]
+pub(in crate::failover) struct Demands<C>(Vec<Demand<C>>);
+
+impl<C> Demands<C> {
+    pub(in crate::failover) const fn new() -> Self {
+        Self(Vec::new())
+    }
+
+    pub(in crate::failover) fn push(&mut self, demand: Demand<C>) {
+        self.0.push(demand);
+    }
+
+    /// Ends the demands of the callers that `has_ended` selects. Forgets the demands that ended
+    /// before the longest timeout.
+    pub(in crate::failover) fn end(
+        &mut self,
+        now: Time,
+        has_ended: impl Fn((usize, usize)) -> bool,
+    ) {
+        self.0.retain_mut(|demand| {
+            if has_ended(demand.caller) {
+                demand.until = demand.until.min(now);
+            }
+            now.since(demand.until) < LEASE
+        });
+    }
+}
+
+/// A failed request.
+#[derive(Debug)]
+pub(in crate::failover) struct Denial {
+    pub(in crate::failover) caller: (usize, usize),
+    pub(in crate::failover) resource: usize,
+    /// When the request was made.
+    pub(in crate::failover) since: Time,
+    /// Whether the request is a `try` or has a timeout.
+    pub(in crate::failover) is_bounded: bool,
+    pub(in crate::failover) why: AcquireError,
+}
+
+impl<T: ResourceType> World<T> {
+    /// Checks the requests that have failed in the latest step.
+    pub(in crate::failover) fn check_denials(&mut self) -> Result<(), Fault> {
+        for denial in core::mem::take(&mut self.out.denials) {
+            self.observe_faults();
+            if self.has_ordinary_cause(&denial) {
+                self.out.counts.coverage.on_applied(Check::Denials);
+            } else if self.excuses_denial(&denial) {
+                self.out.counts.coverage.on_excused(Check::Denials);
+            } else {
+                let Denial { caller, why, .. } = denial;
+                return Err(Fault(format!(
+                    "caller {caller:?} is denied without a cause: {why}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if the other callers or the plan's limits explain the denial.
+    fn has_ordinary_cause(&self, denial: &Denial) -> bool {
+        match denial.why {
+            // A recall of cached credit takes a few round trips.
+            AcquireError::Timeout { waited, .. } => {
+                denial.is_bounded && (waited < PROPAGATION || self.has_rival(denial))
+            }
+            // So does the permission to lend a semaphore under one of its limits.
+            AcquireError::Unavailable => {
+                let is_brief = self.now.since(denial.since) < PROPAGATION;
+                denial.is_bounded && is_brief && self.plan.has(Extra::TwoLimits)
+            }
+            AcquireError::Busy { .. } => denial.is_bounded && self.has_rival(denial),
+            AcquireError::WouldDeadlock { .. } => self.has_rival(denial),
+            AcquireError::Refused => self.plan.has(Extra::SmallLimits),
+            _ => false,
+        }
+    }
+
+    fn excuses_denial(&self, denial: &Denial) -> bool {
+        let excuses = &self.excuses.resources[denial.resource];
+        let is_troubled = denial.since <= excuses.troubled_until;
+        match &denial.why {
+            AcquireError::Timeout { .. }
+            | AcquireError::Busy { .. }
+            | AcquireError::Unavailable => denial.is_bounded && is_troubled,
+            AcquireError::WouldDeadlock { .. } => is_troubled,
+            AcquireError::SessionLost(why) => {
+                self.excuses_loss(denial.caller.0, denial.resource, denial.since, *why)
+                    || self.has_lost_hold(denial.caller)
+            }
+            AcquireError::Refused | AcquireError::Mismatch { .. } => {
+                let is_recent = |at: Time| denial.since <= at.after(PROPAGATION);
+                excuses
+                    .untyped_at
+                    .is_some_and(|at| is_troubled || is_recent(at))
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns `true` if the caller has tried to convert a hold whose loss was already checked.
+    fn has_lost_hold(&self, (index, number): (usize, usize)) -> bool {
+        let live = self.processes[index].live.as_ref();
+        let hold = live.and_then(|live| live.callers[number].hold());
+        hold.is_some_and(|hold| hold.record.is_lost.get())
+    }
+
+    /// Returns `true` if the demands of all callers did not fit together while the request waited.
+    fn has_rival(&self, denial: &Denial) -> bool {
+        let name_of = |resource: usize| split_limit(&self.keys[resource]).map(|(name, _)| name);
+        let is_sibling =
+            |other| name_of(other).is_some() && name_of(other) == name_of(denial.resource);
+        let capital = self.oracle.capital(denial.resource);
+
+        let demands = self.oracle.demands.0.iter();
+        let recent = demands.filter(|demand| denial.since <= demand.until.after(PROPAGATION));
+        let (same, others): (Vec<_>, Vec<_>) =
+            recent.partition(|demand| demand.resource == denial.resource);
+
+        let total = same.iter().try_fold(T::Credit::empty(), |total, demand| {
+            total.join(&demand.credit)
+        });
+        let has_other_class = |demand: &&Demand<_>| {
+            same.iter()
+                .any(|other| other.classes.conflicts(demand.classes))
+        };
+        let is_contended =
+            total.is_none_or(|total| !capital.covers(&total)) || same.iter().any(has_other_class);
+
+        (is_contended && same.iter().any(|demand| demand.caller != denial.caller))
+            || others.iter().any(|demand| is_sibling(demand.resource))
+    }
+}

@@ -1,0 +1,63 @@
+//! The checks that members and debtors answer promptly while no fault delays them.
+
+use core::time::Duration;
+
+use rm_core::resource::ResourceType;
+
+use super::super::report::Check;
+use super::{Fault, World};
+
+/// Maximum time for all members to activate a view.
+const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum time for another member to acknowledge that it has recorded a wider summary.
+const LIST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Maximum time for a running debtor to claim its credit after a new root has become active.
+pub(super) const CLAIMS_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl<T: ResourceType> World<T> {
+    /// Checks that no running member waits long for a report, an acknowledgment or a claim.
+    pub(super) fn check_promptness(&mut self) -> Result<(), Fault> {
+        let are_members_prompt = self.excuses.members_troubled_until < self.now;
+        let is_activation_due = self.view_since.after(ACTIVATION_TIMEOUT) < self.now
+            && self.excuses.changes_troubled_until < self.now;
+        let are_claims_due = is_activation_due && self.excuses.claims_troubled_until < self.now;
+        if is_activation_due {
+            self.out.counts.coverage.on_applied(Check::Promptness);
+        }
+
+        for process in &self.processes {
+            let Some(lending) = process.lending() else {
+                continue;
+            };
+            let (lender, local) = (&lending.lender, process.clock.read(self.now));
+            let is_listed = self
+                .last_view
+                .as_ref()
+                .is_none_or(|view| view.has(lender.id()));
+            if !is_listed || self.now < process.paused_until {
+                continue;
+            }
+
+            let is_late = |(process, _)| self.is_running(process) && !lending.has_claimed(*process);
+            let awaited = if is_activation_due && lender.view().is_some() && !lender.is_active() {
+                "reports"
+            } else if are_members_prompt && lender.keeps_borrowers_waiting(local, LIST_TIMEOUT) {
+                "a member to record its borrowers"
+            } else if are_claims_due && lender.awaited(local, CLAIMS_TIMEOUT).any(is_late) {
+                "the claims of a running process"
+            } else {
+                continue;
+            };
+            let name = process.name.escape_ascii();
+            return Err(Fault(format!("{name} still waits for {awaited}")));
+        }
+        Ok(())
+    }
+
+    fn is_running(&self, incarnation: &rm_core::id::Incarnation) -> bool {
+        let mut lives = self.processes.iter().flat_map(|process| &process.live);
+        lives.any(|live| live.borrower.party == *incarnation)
+    }
+}
