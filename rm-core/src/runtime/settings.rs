@@ -66,6 +66,10 @@ pub struct DomainSettings {
 }
 
 impl DomainSettings {
+    /// The `first_use_time` of clients and relays.
+    #[doc(hidden)]
+    pub const FIRST_USE_TIME: Duration = Duration::from_secs(2);
+
     /// Creates the default settings for the node `name`.
     #[must_use]
     pub fn new(name: &str, owner: Settings) -> Self {

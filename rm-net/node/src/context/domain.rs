@@ -9,9 +9,6 @@ use rm_core::runtime::{Domain, DomainSettings, Role};
 use crate::context::NodeContext;
 use crate::context::types::TypeList;
 
-/// How long credit that was used only once stays cached by default.
-pub(crate) const FIRST_USE_TIME: Duration = Duration::from_secs(2);
-
 /// Maximum time that a `try` request waits for peers. Servers also cap it at an eighth of the
 /// lease.
 pub(crate) const TRY_LIMIT: Duration = Duration::from_secs(1);

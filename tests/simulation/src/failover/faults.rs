@@ -176,6 +176,11 @@ impl Faults {
             self.fail_over_repeatedly(world);
             return Ok(());
         }
+        self.inject_fault_of_kind(world)
+    }
+
+    /// Injects the next fault of the plan's kind.
+    fn inject_fault_of_kind<T: ResourceType>(&mut self, world: &mut World<T>) -> Result<(), Fault> {
         match world.plan.kind {
             Kind::Everything | Kind::Forced | Kind::Moves | Kind::Standalone => {
                 self.next = world.now.after(part(&mut self.random, world.plan.gap));

@@ -375,10 +375,7 @@ impl<T: ResourceType> World<T> {
             .as_mut()
             .is_some_and(|live| live.asks(local));
         if asks {
-            let to = self.random.below(self.plan.members as u64) as usize;
-            self.network
-                .post(self.now, index, to, Arrival::Ask { from: index });
-            self.answer_as_other_service(index, to);
+            self.ask_for_view(index);
         }
         for (ticket, transaction) in self.requests.drain(..) {
             self.coordinator
@@ -439,6 +436,15 @@ impl<T: ResourceType> World<T> {
             let local = process.clock.read(now);
             format!("{:.3} {name} at {local}{read}", now.as_nanos() as f64 / 1e9)
         });
+    }
+
+    /// Sends a view query from the process `index` to all of its endpoints.
+    fn ask_for_view(&mut self, index: usize) {
+        for to in 0..self.plan.members {
+            self.network
+                .post(self.now, index, to, Arrival::Ask { from: index });
+            self.answer_as_other_service(index, to);
+        }
     }
 
     /// Responds to a view query if the member has a view.

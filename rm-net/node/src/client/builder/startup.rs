@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rm_core::driver::Driver;
 use rm_core::id::BadName;
 use rm_core::lease::{LEASE_MAX, LEASE_MIN};
-use rm_core::runtime::{Domain, Role};
+use rm_core::runtime::{Domain, DomainSettings, Role};
 use rm_protocol::session::Ticket;
 use rm_protocol::session::packet::{HelloOptions, Predecessor};
 
@@ -16,7 +16,7 @@ use super::{ClientBuilder, ClientBuilderExt as _, ClientStartup};
 use crate::client::exit::return_credit_at_exit;
 use crate::client::{Client, ClientBackend, ClientSessions, DEFAULT_ENDPOINT};
 use crate::context::client_options::ClientOptions;
-use crate::context::domain::{DomainLimits, FIRST_USE_TIME, start};
+use crate::context::domain::{DomainLimits, start};
 use crate::context::promises::Proxy;
 use crate::context::{NodeContext, borrower_name, in_process, maintenance};
 use crate::data_dir::state_file::ClientStateFile;
@@ -265,7 +265,10 @@ impl ClientBuilder {
         settings.owner.caches = self.caches();
         let idle_time = self.cache_for.filter(|_| self.caches());
         settings.idle_time = idle_time.or(settings.idle_time);
-        settings.first_use_time = self.cache_for.is_none().then_some(FIRST_USE_TIME);
+        settings.first_use_time = self
+            .cache_for
+            .is_none()
+            .then_some(DomainSettings::FIRST_USE_TIME);
         let domain = start(context, settings, Role::Debtor, &self.types);
         match idle_time {
             Some(idle_time) => maintenance::run_for_cache(context, idle_time),
