@@ -125,6 +125,9 @@ impl<T: ResourceType> Owner<T> {
                 continue;
             };
             request.order.class = Class::Convert;
+
+            // The answer to an inquiry would name the former order.
+            request.inquiry = None;
             self.insert(request, fx);
         }
         !behind.is_empty()

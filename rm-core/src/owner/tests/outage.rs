@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::units::*;
 use crate::error::{Denied, LostReason};
-use crate::id::{LoanId, PeerId, Version};
+use crate::id::{GroupId, LoanId, PeerId, Version};
 use crate::message::{Blocker, DenialCause, Message, Refusal, Want};
 use crate::owner::effect::{Effect, Undecided};
 use crate::owner::{Owner, Request, Settings};
@@ -67,6 +67,21 @@ fn inquiry_is_repeated_in_the_next_session() {
 
     assert_eq!(connect(&mut leaf), [1]);
     assert_eq!(leaf.waiting().len(), 0);
+}
+
+#[test]
+fn try_is_decided_although_its_group_moves_it_during_its_inquiry() {
+    let in_group = |request| Request {
+        group: Some(GroupId(1)),
+        ..request
+    };
+    let (mut leaf, mut up) = (debtor(Policy::Exact), Fx::new());
+    leaf.acquire(NOW, in_group(request(1, 1)), &mut up);
+    leaf.acquire(NOW, request(2, ALL), &mut up);
+    leaf.acquire(NOW, in_group(tried(3, ALL)), &mut up);
+
+    let (_, _, granted) = run((&mut root(Policy::Exact), DEBTOR), &mut leaf, up, Fx::new());
+    assert_eq!(granted, [1, 3]);
 }
 
 /// Answers the inquiry in `fx` with an outage. Returns that inquiry and the debtor's reaction.
