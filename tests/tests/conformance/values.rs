@@ -90,7 +90,8 @@ fn d40_a_request_that_fails_leaves_the_value_as_it_is() {
     lock.settle();
     let second = Duration::from_secs(1);
     let late = lock.acquire_within(D3, ALL, second);
-    lock.advance(second);
+    lock.settle();
+    lock.advance(2 * second);
     lock.settle();
     let cancelled = lock.acquire(D3, ALL);
     lock.cancel(cancelled);
