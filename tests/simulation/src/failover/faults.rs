@@ -6,6 +6,7 @@ use rm_core::command::Force;
 use rm_core::resource::ResourceType;
 use rm_core::testing::random::Random;
 use rm_core::time::Time;
+use rm_protocol::session::Window;
 
 use super::driver::Fault;
 use super::incarnation::RegistrationSource;
@@ -553,6 +554,7 @@ impl Faults {
             run_follow_up(world, cure)?;
         }
         world.network.repair(world.now);
+        world.plan.windows.window = Window::default();
         for index in 0..world.processes.len() {
             let process = &mut world.processes[index];
             process.paused_until = process.paused_until.min(world.now);

@@ -36,7 +36,13 @@ impl<T: ResourceType> World<T> {
         let has_recovered = |world: &Self| {
             world.excuses.end() < world.now && !world.waits_since(healed) && world.is_ready()
         };
-        self.go_on(healed.after(HEALED), has_recovered)?;
+
+        // A session that began during the faults can still overflow its small window.
+        let mut last_fault = None;
+        while last_fault < Some(self.last_overrun().max(healed)) {
+            let since = last_fault.insert(self.last_overrun().max(healed));
+            self.go_on(since.after(HEALED), has_recovered)?;
+        }
         self.out.counts.longest_healing = self.now.since(healed);
         if !has_recovered(self) {
             return Err(Fault(self.describe_stuck_processes()));
@@ -60,6 +66,15 @@ impl<T: ResourceType> World<T> {
 
         self.out.counts.coverage.on_applied(Check::Returns);
         self.return_all_credit()
+    }
+
+    fn last_overrun(&self) -> Time {
+        let overruns = self
+            .excuses
+            .processes
+            .iter()
+            .filter_map(|process| process.overrun_at);
+        overruns.max().unwrap_or(Time::ZERO)
     }
 
     /// Makes all holders release their locks.

@@ -12,6 +12,7 @@ use rm_core::time::Time;
 use rm_core::view::View;
 use rm_protocol::cluster::Route;
 use rm_protocol::coordination::{Answer, Beat, Coordination};
+use rm_protocol::session::Window;
 use rm_protocol::session::packet::{Body, Packet};
 
 use super::callers::{Caller, Local, Stage};
@@ -277,11 +278,13 @@ impl<T: ResourceType> Live<T> {
     pub(super) fn end_faults(&mut self, local: Time) {
         self.borrower.is_next_renewal_late = false;
         self.borrower.backlog.end();
+        self.borrower.windows.window = Window::default();
         if let Some(client) = &mut self.borrower.relayed {
             client.repair(local);
         }
         if let Some(lending) = &mut self.lending {
             lending.backlog.end();
+            lending.widen_window();
         }
     }
 

@@ -233,8 +233,13 @@ impl<T: ResourceType> World<T> {
             {
                 self.forget_revocations(resource);
             }
-            if let Some(root) = view.root_id(T::ID, &self.keys[resource]) {
+
+            let root_in = |view: &View| view.root_id(T::ID, &self.keys[resource]);
+            if let Some(root) = root_in(&view)
+                && Some(root) != self.last_view.as_ref().and_then(root_in)
+            {
                 self.roots.insert((resource, root));
+                self.excuses.resources[resource].moved_at = self.now;
             }
         }
         self.last_view = Some(view);

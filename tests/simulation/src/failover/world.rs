@@ -205,6 +205,7 @@ impl<T: ResourceType> World<T> {
             };
             process.found(self.now, &self.plan, lease, &mut self.out)?;
             self.view_since = self.now;
+            self.excuses.on_server_start(self.now);
             if process.disk.borrowers.is_none() && process.disk.epoch != FIRST_EPOCH {
                 self.excuses.lists.on_lost(self.now);
             }
@@ -235,6 +236,9 @@ impl<T: ResourceType> World<T> {
             (0..self.keys.len()).for_each(|resource| self.forget_revocations(resource));
         }
         self.excuses.on_stop(self.now);
+        if index == 0 && self.plan.is_standalone() && !is_told {
+            self.excuses.server_silent_until = Time::MAX;
+        }
         self.oracle
             .demands
             .end(self.now, |(process, _)| process == index);
@@ -347,7 +351,6 @@ impl<T: ResourceType> World<T> {
             })
             .collect();
         self.note_work(index);
-        let overruns = self.out.counts.overruns;
         let mut stage = Stage {
             now: self.now,
             plan: &self.plan,
@@ -359,10 +362,7 @@ impl<T: ResourceType> World<T> {
             is_closing: self.is_closing,
         };
         self.processes[index].work(&mut stage, &mut self.requests)?;
-        if self.out.counts.overruns > overruns {
-            self.excuses.overrun_at = Some(self.now);
-            self.excuses.on_lost_session(self.now);
-        }
+        self.observe_overruns();
         self.check_claims(index)?;
         self.check_wait(index)?;
         self.survey(index)?;

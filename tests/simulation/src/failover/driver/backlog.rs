@@ -83,6 +83,8 @@ pub(in crate::failover) struct Backlog {
     random: Option<Random>,
     /// When the report of each epoch and registration is complete.
     complete_at: BTreeMap<(u32, u64), Time>,
+    /// The time by which the deadline of an orphaned loan may lag behind the lease of its session.
+    orphan_lag: Duration,
     /// Whether the process has narrow links, on which ballast takes the time of its delays.
     pub(crate) is_narrow: bool,
 }
@@ -91,6 +93,7 @@ impl Backlog {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             random: Some(Random::new(seed)),
+            orphan_lag: LEASE / 12,
             ..Self::default()
         }
     }
@@ -100,13 +103,15 @@ impl Backlog {
         self.random = None;
     }
 
-    /// Returns how long a renewal may wait for a narrow link: to be sent, to be answered, and behind
-    /// the previous renewal.
+    /// Returns how much later than usual a loan may be renewed.
     pub(crate) fn renewal_delay(&self) -> Duration {
-        match self.is_narrow {
-            true => 3 * BALLAST_TIME,
-            false => Duration::ZERO,
-        }
+        // A renewal can wait to be sent, to be answered, and behind the previous renewal.
+        let on_link = if self.is_narrow {
+            3 * BALLAST_TIME
+        } else {
+            Duration::ZERO
+        };
+        self.orphan_lag + on_link
     }
 
     /// Returns `true` if a report has yet to arrive completely.

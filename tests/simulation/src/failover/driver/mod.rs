@@ -72,6 +72,8 @@ pub(super) struct Outbox {
     pub(super) claims: Vec<(ResourceKey, ClaimEvent)>,
     /// The requests that have failed during this simulation step.
     pub(super) denials: Vec<Denial>,
+    /// The debtors of the sessions whose send window has overflowed during this simulation step.
+    pub(super) overrun: Vec<Incarnation>,
     /// Whether a root has renewed orphaned loans during this simulation step.
     pub(super) has_renewed_orphans: bool,
     /// The debtors whose latest want for a resource was an increment.
@@ -119,6 +121,11 @@ impl Outbox {
         if report.books.iter().any(|ledger| ledger.is_listed) {
             self.count("inherited unknown loan");
         }
+    }
+
+    fn on_overrun(&mut self, debtor: Incarnation) {
+        self.counts.overruns += 1;
+        self.overrun.push(debtor);
     }
 
     /// Counts one occurrence of a fault or behavior.

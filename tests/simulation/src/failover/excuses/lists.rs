@@ -16,7 +16,8 @@ use rm_core::resource::ResourceType;
 use rm_core::time::Time;
 use rm_core::view::{MemberState, View};
 
-use super::{LEASE, World};
+use super::super::world::World;
+use super::LEASE;
 
 /// The time for which a root waits for the loans of unknown holders, with the slowest clock.
 const WAIT: Duration = Duration::from_millis(LEASE.as_millis() as u64 * 105 / 100);

@@ -52,7 +52,7 @@ impl<T: ResourceType> World<T> {
 
         self.excuses_expiry(index, resource)
             || (is_released && precedes(released_at))
-            || precedes(self.excuses.overrun_at)
+            || precedes(self.excuses.processes[index].overrun_at)
     }
 
     /// Records that the member `index` crashes, and whether a hold must survive that crash.
