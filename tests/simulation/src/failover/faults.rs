@@ -15,7 +15,7 @@ use super::world::{CALM, World};
 use super::{Extra, Kind};
 use crate::coordinator::Network as Way;
 
-mod cluster_crash;
+mod crashes;
 mod late_claims;
 mod missed_release;
 mod orderly;
@@ -202,7 +202,7 @@ impl Faults {
                 // lent by a former root.
                 let pause = if world.plan.kind == Kind::Heirs { 4 } else { 2 };
                 self.next = world.now.after(pause * LEASE);
-                let index = self.random.below(world.plan.members as u64) as usize;
+                let index = self.choose_victim(world);
                 self.kill(world, index, LEASE)?;
                 if world.plan.kind == Kind::Heirs {
                     self.start_late_client(world);
@@ -283,7 +283,7 @@ impl Faults {
             }
             FaultKind::Crash => {
                 let index = if self.random.percent(60) {
-                    member
+                    self.choose_victim(world)
                 } else {
                     index
                 };

@@ -5,7 +5,6 @@ use core::time::Duration;
 use rm_core::credit::{Classes, Credit as _};
 use rm_core::resource::ResourceType;
 use rm_core::runtime::AcquireError;
-use rm_core::semaphore_limits::split_limit;
 use rm_core::time::Time;
 
 use super::super::report::Check;
@@ -106,7 +105,11 @@ impl<T: ResourceType> World<T> {
 
     fn excuses_denial(&self, denial: &Denial) -> bool {
         let excuses = &self.excuses.resources[denial.resource];
-        let is_troubled = denial.since <= excuses.troubled_until;
+
+        // A limit of a semaphore opens only after the roots of the other limits have answered.
+        let is_troubled = (0..self.keys.len())
+            .filter(|&other| other == denial.resource || self.are_siblings(other, denial.resource))
+            .any(|other| denial.since <= self.excuses.resources[other].troubled_until);
         match &denial.why {
             AcquireError::Timeout { .. }
             | AcquireError::Busy { .. }
@@ -135,9 +138,6 @@ impl<T: ResourceType> World<T> {
 
     /// Returns `true` if the demands of all callers did not fit together while the request waited.
     fn has_rival(&self, denial: &Denial) -> bool {
-        let name_of = |resource: usize| split_limit(&self.keys[resource]).map(|(name, _)| name);
-        let is_sibling =
-            |other| name_of(other).is_some() && name_of(other) == name_of(denial.resource);
         let capital = self.oracle.capital(denial.resource);
 
         let demands = self.oracle.demands.0.iter();
@@ -156,6 +156,8 @@ impl<T: ResourceType> World<T> {
             total.is_none_or(|total| !capital.covers(&total)) || same.iter().any(has_other_class);
 
         (is_contended && same.iter().any(|demand| demand.caller != denial.caller))
-            || others.iter().any(|demand| is_sibling(demand.resource))
+            || others
+                .iter()
+                .any(|demand| self.are_siblings(demand.resource, denial.resource))
     }
 }
