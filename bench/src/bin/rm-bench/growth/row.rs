@@ -14,8 +14,7 @@ use rm_core::runtime::{Domain, Host as _, block_on};
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
 use rm_dlm::manager::{Call, Flags, Join, Manager, Status};
-use rm_protocol::cluster::{Frozen, Lender};
-use rm_protocol::session::packet::Body;
+use rm_protocol::cluster::{Frozen, Lender, Route};
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 use rm_types::byte_range::Mode;
 
@@ -329,18 +328,9 @@ fn talk([there, joins]: &mut [Lender; 2], ids: [RootId; 2], now: Time) {
 }
 
 fn report(from: &mut Lender, to: &mut Lender, [from_id, to_id]: [RootId; 2], now: Time) {
-    if let Some(Body::Report(report)) = from.say(now, to_id)
-        && let Some(Body::ReportAck {
-            epoch,
-            part,
-            is_active,
-            borrowers,
-            ..
-        }) = to.on_report(now, from_id, report)
+    if let Some(message) = from.say(now, to_id)
+        && let Some(response) = to.on_message(now, from_id, Route::Direct, message)
     {
-        from.on_report_ack(to_id, epoch, part, is_active);
-        if let Some(next) = borrowers {
-            from.on_borrowers_ack(to_id, epoch, next);
-        }
+        let _ = from.on_message(now, to_id, Route::Direct, response);
     }
 }
