@@ -37,12 +37,12 @@ pub(super) struct Outage {
 }
 
 impl Outage {
-    /// Records a fault that was absent at `absent_at`, and is present `now`.
-    fn extend(&mut self, absent_at: Time, now: Time) {
+    /// Records a fault that was absent at `absent_at`, and delays renewals until `present_at`.
+    fn extend(&mut self, absent_at: Time, present_at: Time) {
         if self.until < absent_at {
             self.since = absent_at;
         }
-        self.until = now.after(RECONNECTION);
+        self.until = present_at.after(RECONNECTION);
     }
 
     /// Returns `true` if the outage has lasted at least `duration` by `now`.
@@ -104,6 +104,9 @@ pub(super) struct Excuses {
     pub(super) members_troubled_until: Time,
     /// The time until which a process may be unable to claim its loans.
     pub(super) claims_troubled_until: Time,
+    /// The time until which a process may decide never to say that it has finished claiming in its
+    /// view.
+    pub(super) claims_unfinished_until: Time,
     /// The time until which abandoned loans may remain.
     abandoned_until: Time,
     /// The time until which clients may not have noticed that a standalone server has crashed.
@@ -129,6 +132,7 @@ impl Excuses {
             changes_troubled_until: Time::ZERO,
             members_troubled_until: Time::ZERO,
             claims_troubled_until: Time::ZERO,
+            claims_unfinished_until: Time::ZERO,
             abandoned_until: Time::ZERO,
             server_silent_until: Time::ZERO,
             processes: vec![process; processes],
@@ -150,14 +154,14 @@ impl Excuses {
     /// claiming.
     pub(super) fn on_lost_session(&mut self, now: Time) {
         self.on_stop(now);
-        self.on_slow_claims(now.after(RECLAIM));
+        self.claims_unfinished_until = self.claims_unfinished_until.max(now.after(RECLAIM));
     }
 
     /// Records that the root of `resource` may refuse claims. A relay then does not say that it has
     /// finished claiming.
     pub(super) fn on_refusal(&mut self, resource: usize, now: Time) {
         self.on_trouble(resource, now.after(RECLAIM));
-        self.on_slow_claims(now.after(RECLAIM));
+        self.claims_unfinished_until = self.claims_unfinished_until.max(now.after(RECLAIM));
     }
 
     /// Records a forced release or a rightly refused claim.

@@ -150,7 +150,9 @@ impl<T: ResourceType> World<T> {
     /// Records that the process `index` cannot renew its loan of `resource`, and perhaps has not
     /// been able to since `previous`.
     fn on_outage(&mut self, index: usize, resource: usize, previous: Time) {
-        self.excuses.resources[resource].outages[index].extend(previous, self.now);
+        let live = self.processes[index].live.as_ref();
+        let delay = live.map_or(Duration::ZERO, |live| live.borrower.backlog.renewal_delay());
+        self.excuses.resources[resource].outages[index].extend(previous, self.now.after(delay));
         self.excuses.on_trouble(resource, self.now.after(RECOVERY));
         self.excuses.on_slow_claims(self.now.after(RECOVERY));
 

@@ -22,7 +22,9 @@ impl<T: ResourceType> World<T> {
         let are_members_prompt = self.excuses.members_troubled_until < self.now;
         let is_activation_due = self.view_since.after(ACTIVATION_TIMEOUT) < self.now
             && self.excuses.changes_troubled_until < self.now;
-        let are_claims_due = is_activation_due && self.excuses.claims_troubled_until < self.now;
+        let are_claims_due = is_activation_due
+            && self.excuses.claims_troubled_until < self.now
+            && self.excuses.claims_unfinished_until < self.view_since;
         if is_activation_due {
             self.out.counts.coverage.on_applied(Check::Promptness);
         }
