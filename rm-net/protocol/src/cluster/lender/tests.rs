@@ -1,17 +1,21 @@
-//! Tests of the releases whose reports a lender accepts.
+//! Tests of the reports that a lender accepts, and of the ledgers that it stores.
 
 use core::fmt::Debug;
 use core::time::Duration;
 use std::sync::{Arc, Mutex};
 
+use rm_core::credit::{Classes, Opaque};
 use rm_core::handover::Release;
 use rm_core::handover::report::Report;
+use rm_core::id::{Incarnation, LoanId, ResourceKey, TypeId};
+use rm_core::ledger::{Ledger, LedgerLoan, LoanHolder};
 use rm_core::time::Time;
-use rm_core::view::{Member, MemberState, View};
+use rm_core::view::{Member, MemberState, RootId, View};
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
+use super::copies::{Copies, LedgerCopy};
 use super::{Adopted, Lender};
 
 /// Collects the fields of all logged errors.
@@ -87,4 +91,53 @@ fn older_member_is_refused_with_its_name_and_the_upgrade_step() {
     assert!(!is_active);
     assert!(errors.contains(r#"member="other""#), "{errors}");
     assert!(errors.contains("upgraded to 0.2.0 or stopped"), "{errors}");
+}
+
+/// Adds the ledger of `name` as of the view `version`. Its only loan has expired.
+fn store(copies: &mut Copies, name: &str, version: u32) {
+    let loan = LedgerLoan {
+        lessee: LoanHolder::Party(Incarnation::default()),
+        credit: Opaque::default(),
+        id: Some(LoanId::default()),
+        is_granted: true,
+        limit: 0,
+    };
+    let ledger = Ledger {
+        loans: vec![loan],
+        fence: 0,
+        last_loan: LoanId::default(),
+        value: None,
+        classes: Classes::NONE,
+        waiting: Vec::new(),
+        capital_digest: None,
+    };
+    let key = ResourceKey::new(name.as_bytes()).expect("a name");
+    let copy = LedgerCopy::own(version, ledger, vec![Time::ZERO]);
+    copies.push((TypeId(2), key), copy);
+}
+
+#[test]
+fn newest_copy_of_a_ledger_is_kept() {
+    let mut copies = Copies::default();
+    for version in [2, 3, 1] {
+        store(&mut copies, "lock", version);
+    }
+
+    copies.keep_newest();
+    assert_eq!(Vec::from_iter(copies.map(|(_, copy)| copy.version)), [3]);
+}
+
+#[test]
+fn member_without_the_type_revokes_the_expired_loans_of_semaphores() {
+    let domain = rm_core::doc::domain();
+    let mut lender = Lender::new(RootId::default(), &domain);
+    for name in ["slots#2", "lock"] {
+        store(&mut lender.unserved, name, 1);
+    }
+
+    lender.check_recovered(Time::ZERO);
+    let copies = lender.unserved.starting_at(0);
+    let holders = Vec::from_iter(copies.map(|(_, copy)| copy.ledger.loans[0].lessee));
+    let process = LoanHolder::Party(Incarnation::default());
+    assert_eq!(holders, [LoanHolder::Revoked, process]);
 }
