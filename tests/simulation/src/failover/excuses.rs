@@ -56,6 +56,8 @@ impl Outage {
 pub(super) struct ResourceExcuses {
     /// The outage of each process.
     pub(super) outages: Vec<Outage>,
+    /// For each process, the time until which it may use a loan that it can no longer claim.
+    unclaimable_until: Vec<Time>,
     /// The time until which requests may be delayed, and values may be lost.
     pub(super) troubled_until: Time,
     /// The latest time at which a view gave the resource a new root.
@@ -119,6 +121,7 @@ impl Excuses {
     pub(super) fn new(members: usize, processes: usize, resources: usize) -> Self {
         let resource = ResourceExcuses {
             outages: vec![Outage::default(); processes],
+            unclaimable_until: vec![Time::ZERO; processes],
             ..ResourceExcuses::default()
         };
         let process = ProcessExcuses {

@@ -32,9 +32,9 @@ impl<T: ResourceType> World<T> {
         };
         let tolerated = self.tolerated_outage(live);
         let is_excused = |resource: usize| {
-            let outage = self.excuses.resources[resource].outages[index];
-            outage.has_lasted(tolerated, self.now)
-                || self.has_moved_to_expired_session(index, resource)
+            let excuses = &self.excuses.resources[resource];
+            excuses.outages[index].has_lasted(tolerated, self.now)
+                || self.now < excuses.unclaimable_until[index]
         };
 
         // A relay's client has one lease for the locks of all members.
@@ -53,15 +53,15 @@ impl<T: ResourceType> World<T> {
         (lease * 7 / 10).saturating_sub(live.borrower.backlog.renewal_delay())
     }
 
-    /// Returns `true` if `resource` may have moved to a member from which the process `index` was
-    /// cut off for a lease. A loan that was claimed over that session is not claimed again.
-    fn has_moved_to_expired_session(&self, index: usize, resource: usize) -> bool {
-        let Some(root) = self.root_process(resource) else {
-            return false;
-        };
-        let expired_at = self.excuses.processes[index].links[root].expired_at;
-        let moved_at = self.excuses.resources[resource].moved_at;
-        expired_at.is_some_and(|at| moved_at <= at && self.now.since(moved_at) < RECLAIM)
+    /// Records whether `resource` has moved to a `root` from which a process was then cut off for a
+    /// lease. A loan that was claimed over that session is not claimed again.
+    fn observe_claims(&mut self, resource: usize, root: usize) {
+        let excuses = &mut self.excuses.resources[resource];
+        for (index, process) in self.excuses.processes.iter().enumerate() {
+            if process.links[root].expired_at >= Some(excuses.moved_at) {
+                excuses.unclaimable_until[index] = excuses.moved_at.after(RECLAIM);
+            }
+        }
     }
 
     /// Records the sessions whose send window has overflowed in the latest step.
@@ -127,6 +127,10 @@ impl<T: ResourceType> World<T> {
 
         for resource in 0..self.keys.len() {
             let root = self.root_process(resource);
+            if let Some(root) = root {
+                self.observe_claims(resource, root);
+            }
+
             let is_down = root.is_none_or(|root| self.is_root_down(root, is_change_delayed));
             for index in 0..self.processes.len() {
                 let is_out = is_down
