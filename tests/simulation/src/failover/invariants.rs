@@ -319,8 +319,11 @@ pub(super) fn words(body: &Body) -> String {
                 )
             };
             let ledgers: String = report.books.iter().map(ledger).collect();
-            let past = report.past.iter().map(|it| (it.view.epoch(), &it.missing));
-            let past: Vec<_> = past.collect();
+            let past: Vec<_> = report
+                .past
+                .iter()
+                .map(|past| (past.view.epoch(), &past.missing))
+                .collect();
             format!(
                 "Report {} by {}: {past:?}{ledgers}",
                 report.epoch, report.reg

@@ -89,7 +89,7 @@ impl DebtorSession {
         // An agent keeps its incarnation if it is rolled back. An upgraded agent repeats its saved
         // welcome, so a release that this session has already accepted proves nothing.
         let has_changed = welcome.release != live.welcome.release;
-        if let Some(refusal) = welcome.unsupported_release().filter(|_| has_changed) {
+        if has_changed && let Some(refusal) = welcome.unsupported_release() {
             return self.end(EndReason::Refused(refusal), fx);
         }
 
