@@ -122,6 +122,27 @@ fn try_waits_out_a_brief_outage_of_its_creditor() {
     assert!(waits.len() < 10, "{waits:?}");
 }
 
+/// The older request arrives late, as one does whose inquiry has just been answered.
+#[test]
+fn try_that_an_older_request_displaces_sends_an_inquiry() {
+    let (mut leaf, mut fx) = (debtor(Policy::Exact), Fx::new());
+    leaf.acquire(NOW, tried(2, ALL), &mut Fx::new());
+    leaf.acquire(NOW, tried(1, ALL), &mut fx);
+    assert_eq!(leaf.waiting().len(), 2, "only the creditor knows the cause");
+
+    // An inquiry that preceded the older want would recall credit.
+    let [
+        Message::Want(older),
+        Message::Unwant { .. },
+        Message::Want(inquiry),
+    ] = &sent(&fx)[..]
+    else {
+        panic!("expected a want, a withdrawal and an inquiry: {fx:?}");
+    };
+    assert_eq!((older.order, inquiry.order), (order(1), order(2)));
+    assert_eq!(inquiry.deadline, Some(Duration::ZERO));
+}
+
 /// Answers the want of request `index` with an early grant. Returns `true` if the debtor withdraws
 /// that want. Request 1 waits for all credit, and request 2 is a `try` that has sent an inquiry.
 fn withdraws_after_early_grant(index: usize) -> bool {
