@@ -77,6 +77,14 @@ pub(super) struct ProcessExcuses {
     pub(super) overrun_at: Option<Time>,
 }
 
+impl ProcessExcuses {
+    /// Returns `true` if the link to `member` has been impaired at some time from `since` on.
+    pub(super) fn was_cut_off(&self, member: usize, since: Time) -> bool {
+        let Outage { until, .. } = self.links[member].outage;
+        until != Time::ZERO && since <= until
+    }
+}
+
 /// The faults between a process and one member.
 #[derive(Clone, Copy, Debug, Default)]
 struct Link {

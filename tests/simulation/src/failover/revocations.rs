@@ -4,9 +4,9 @@
 //! *generation* is the number of releases with `--now` that preceded it. Holds exclude each other
 //! only within the latest generation. Between generations, only the tokens protect data.
 //!
-//! A root that crashes or is evicted forgets its revocations. Its successor may then confirm a
-//! closed loan, which *revives* it. Until the older loans have ended, that loan competes with the
-//! loans that replaced it, and the resource is *contested*.
+//! A root that crashes or is evicted forgets its revocations, and a merged ledger omits them. The
+//! successor may then confirm a closed loan, which *revives* it. Until the older loans have ended,
+//! that loan competes with the loans that replaced it, and the resource is *contested*.
 
 use std::collections::{BTreeMap, BTreeSet};
 

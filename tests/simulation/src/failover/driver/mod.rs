@@ -27,10 +27,12 @@ pub(super) use self::backlog::Backlog;
 use self::backlog::Capacity;
 pub(super) use self::borrower::Borrowing;
 pub(super) use self::lender::Lending;
-pub(super) use self::relayed::RelayedClient;
+pub(super) use self::relayed::{RELAYED_RENEWAL_INTERVAL, RelayedClient};
 use rm_core::credit::Opaque;
+use rm_core::handover::report::ReportedLedger;
 use rm_core::id::{Incarnation, LoanId, ResourceKey, Stamp};
 use rm_core::item::Item;
+use rm_core::ledger::{LedgerLoan, LoanHolder};
 use rm_core::message::{Claim, Message};
 use rm_core::view::{RootId, View};
 use rm_protocol::session::Window;
@@ -70,6 +72,8 @@ pub(super) struct Outbox {
     pub(super) untyped_roots: Vec<RootId>,
     /// What has happened to claims during this simulation step.
     pub(super) claims: Vec<(ResourceKey, ClaimEvent)>,
+    /// The resources whose loans a root has merged for its successor during this simulation step.
+    pub(super) merged: Vec<ResourceKey>,
     /// The requests that have failed during this simulation step.
     pub(super) denials: Vec<Denial>,
     /// The debtors of the sessions whose send window has overflowed during this simulation step.
@@ -120,6 +124,19 @@ impl Outbox {
         }
         if report.books.iter().any(|ledger| ledger.is_listed) {
             self.count("inherited unknown loan");
+        }
+        self.on_ledgers(&report.books);
+    }
+
+    /// Records the ledgers that no longer name the holders of their loans.
+    fn on_ledgers(&mut self, ledgers: &[ReportedLedger]) {
+        let is_merged =
+            |loan: &LedgerLoan<_>| loan.lessee == LoanHolder::Unknown && loan.id.is_some();
+        for ledger in ledgers {
+            if ledger.book.loans.iter().any(is_merged) {
+                self.count("merged ledger");
+                self.merged.push(ledger.key.clone());
+            }
         }
     }
 

@@ -8,7 +8,7 @@ use rm_core::runtime::Host as _;
 use rm_core::time::Time;
 
 use super::super::Extra;
-use super::super::driver::Lending;
+use super::super::driver::{Lending, RELAYED_RENEWAL_INTERVAL};
 use super::super::incarnation::Live;
 use super::super::process::Process;
 use super::super::world::World;
@@ -50,7 +50,13 @@ impl<T: ResourceType> World<T> {
         let lease = lease.min(self.plan.shortest_lease());
 
         // A renewal is due after a quarter of the lease, and clocks drift by 2%.
-        (lease * 7 / 10).saturating_sub(live.borrower.backlog.renewal_delay())
+        let tolerated = (lease * 7 / 10).saturating_sub(live.borrower.backlog.renewal_delay());
+
+        // A relay's client has only what was left of the relay's lease at its own last renewal.
+        match self.plan.has(Extra::CutRelayClients) && live.borrower.relayed.is_some() {
+            true => tolerated.saturating_sub(RELAYED_RENEWAL_INTERVAL),
+            false => tolerated,
+        }
     }
 
     /// Records whether `resource` has moved to a `root` from which a process was then cut off for a

@@ -20,6 +20,8 @@ pub(in crate::failover) struct Demand<C> {
     pub(in crate::failover) resource: usize,
     pub(in crate::failover) credit: C,
     pub(in crate::failover) classes: Classes,
+    /// When the request was made.
+    pub(in crate::failover) since: Time,
     /// The time at which the caller became idle, or `Time::MAX`.
     pub(in crate::failover) until: Time,
 }
@@ -96,7 +98,9 @@ impl<T: ResourceType> World<T> {
                 let is_brief = self.now.since(denial.since) < PROPAGATION;
                 denial.is_bounded && is_brief && self.plan.has(Extra::TwoLimits)
             }
-            AcquireError::Busy { .. } => denial.is_bounded && self.has_rival(denial),
+            AcquireError::Busy { .. } => {
+                denial.is_bounded && (self.has_rival(denial) || self.meets_class_change(denial))
+            }
             AcquireError::WouldDeadlock { .. } => self.has_rival(denial),
             AcquireError::Refused => self.plan.has(Extra::SmallLimits),
             _ => false,
@@ -134,6 +138,16 @@ impl<T: ResourceType> World<T> {
         let live = self.processes[index].live.as_ref();
         let hold = live.and_then(|live| live.callers[number].hold());
         hold.is_some_and(|hold| hold.record.is_lost.get())
+    }
+
+    /// Returns `true` if another caller has just asked for a class, and may be collecting its group.
+    fn meets_class_change(&self, denial: &Denial) -> bool {
+        self.oracle.demands.0.iter().any(|demand| {
+            demand.resource == denial.resource
+                && demand.caller != denial.caller
+                && !demand.classes.is_empty()
+                && denial.since <= demand.since.after(PROPAGATION)
+        })
     }
 
     /// Returns `true` if the demands of all callers did not fit together while the request waited.

@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 
+use rm_core::id::Incarnation;
 use rm_core::resource::ResourceType;
 
 use super::super::report::Check;
@@ -42,7 +43,9 @@ impl<T: ResourceType> World<T> {
                 continue;
             }
 
-            let is_late = |(process, _)| self.is_running(process) && !lending.has_claimed(*process);
+            let is_late = |(debtor, _)| {
+                self.could_claim(debtor, process.index) && !lending.has_claimed(*debtor)
+            };
             let awaited = if is_activation_due && lender.view().is_some() && !lender.is_active() {
                 "reports"
             } else if are_members_prompt && lender.keeps_borrowers_waiting(local, LIST_TIMEOUT) {
@@ -58,8 +61,12 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    fn is_running(&self, incarnation: &rm_core::id::Incarnation) -> bool {
-        let mut lives = self.processes.iter().flat_map(|process| &process.live);
-        lives.any(|live| live.borrower.party == *incarnation)
+    /// Returns `true` if `debtor` runs, and has been able to reach `member` in the current view.
+    fn could_claim(&self, debtor: &Incarnation, member: usize) -> bool {
+        self.processes.iter().any(|process| {
+            let live = process.live.as_ref();
+            live.is_some_and(|live| live.borrower.party == *debtor)
+                && !self.excuses.processes[process.index].was_cut_off(member, self.view_since)
+        })
     }
 }
