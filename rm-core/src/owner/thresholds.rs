@@ -18,6 +18,7 @@ pub struct Thresholds {
     // The work of one input.
     /// Maximum number of requests that one walk serves, during which no other thread can use the
     /// resource. The owner then reports an expired deadline, and serves the rest in the next call.
+    /// A walk that lends credit has no limit.
     pub walk_limit: usize,
     /// Maximum number of expired requests that one call handles.
     pub due_max: usize,

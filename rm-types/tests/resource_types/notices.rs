@@ -1,12 +1,18 @@
 //! Tests of the notifications that a guard gets after it has changed.
 
 use core::pin::pin;
-use core::task::{Context, Waker};
+use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
 use rm_core::testing::trial::{Deployment, Trial};
+use rm_rwlock::{RwLock, RwLockType};
 use rm_types::doc::{block_on, domain};
-use rm_types::{ByteRange, ByteRangeType, Lock, Semaphore, SemaphoreType, Units};
+use rm_types::{
+    AcquireError, ByteRange, ByteRangeType, Lock, PathLock, PathType, Semaphore, SemaphoreType,
+    Units,
+};
+
+use crate::conflict_tables::poll;
 
 fn is_ready(future: impl Future) -> bool {
     let mut cx = Context::from_waker(Waker::noop());
@@ -128,4 +134,66 @@ fn conversion_to_the_same_amount_causes_no_notice() {
     block_on(guard.convert(Units(6))).expect("no change");
     guard.downgrade(Units(6)).expect("no change");
     assert!(!is_ready(guard.wanted()));
+}
+
+/// Waits until the server has granted `request`.
+fn granted<G, F>(network: &mut Deployment, mut request: F) -> G
+where
+    F: Future<Output = Result<G, AcquireError>> + Unpin,
+{
+    loop {
+        match poll(&mut request) {
+            Poll::Ready(outcome) => return outcome.expect("free"),
+            Poll::Pending => network.settle(),
+        }
+    }
+}
+
+#[test]
+fn only_a_conflicting_request_for_a_lock_without_a_cache_notifies() {
+    let mut network = Deployment::new(&Trial::new(RwLockType::default()));
+    let lock = RwLock::new(&network.connect_without_cache("a"), "x");
+    let guard = granted(&mut network, lock.read());
+
+    let _compatible = (queued(lock.read()), queued(lock.upgradable_read()));
+    assert!(!guard.is_wanted() && !is_ready(guard.wanted()));
+
+    let _writer = queued(lock.write());
+    assert!(guard.is_wanted() && is_ready(guard.wanted()));
+}
+
+#[test]
+fn only_a_conflicting_request_for_ranges_without_a_cache_notifies() {
+    let mut network = Deployment::new(&Trial::new(ByteRangeType::default()));
+    let file = ByteRange::new(&network.connect_without_cache("a"), "file");
+    let guard = granted(&mut network, file.read(0..100));
+
+    let _waiters = (queued(file.read(10..20)), queued(file.write(90..200)));
+    assert_eq!(guard.wanted_ranges(), [90..=99]);
+}
+
+#[test]
+fn request_for_a_neighboring_path_without_a_cache_notifies_no_writer() {
+    let mut network = Deployment::new(&Trial::new(PathType));
+    let client = network.connect_without_cache("a");
+    let guard = granted(&mut network, PathLock::new(&client, "a/b").write());
+
+    let mut neighbor = PathLock::new(&client, "a/c").write();
+    while poll(&mut neighbor).is_pending() {
+        assert!(!guard.is_wanted());
+        network.settle();
+    }
+}
+
+#[test]
+fn reader_that_waits_for_a_slow_server_makes_no_reader_yield() {
+    const PROMISE: Duration = Duration::from_millis(100);
+    let mut network = Deployment::new(&Trial::new(RwLockType::default()));
+    let lock = RwLock::new(&network.connect_without_cache("a"), "x");
+    let guard = granted(&mut network, lock.read().yields_within(PROMISE));
+
+    network.disconnect(0);
+    let _reader = queued(lock.read());
+    network.pass_until(network.now().after(10 * PROMISE));
+    assert!(guard.is_valid());
 }

@@ -102,7 +102,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns `true` if `level` has a share that is not [small](SMALL_SHARE_DOUBLINGS).
-    pub(super) fn has_large_share(level: &T::Level, capital: &T::Credit) -> bool {
+    pub(in crate::owner) fn has_large_share(level: &T::Level, capital: &T::Credit) -> bool {
         let double = |amount: T::Level, _| amount.plus(&amount, capital);
         let multiple = (0..SMALL_SHARE_DOUBLINGS).fold(Self::shares_in(level, capital), double);
         !Self::shares_in(&multiple, capital).reaches(&multiple)

@@ -95,8 +95,12 @@ impl<T: ResourceType> Owner<T> {
             note = described.or(note);
         }
 
-        // A group that has a hold always precedes new requests.
-        if is_alone && precedence == Precedence::InTurn {
+        // A conversion that needs no more than its group's hold takes nothing from other requests.
+        let held_by = |group| T::Level::of(&self.held_by(group));
+        let is_covered = hold
+            .group()
+            .is_some_and(|group| self.is_covered(&conversion.to, &held_by(group)));
+        if precedence == Precedence::InTurn && !is_covered {
             order.class = Class::New;
         }
 

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use super::stage::Stage;
 use super::world::{Choice, World};
 use super::{Fault, POINTS_MAX, Register};
+use crate::owner::Settings;
 use crate::testing::panic_text;
 use crate::testing::random::Random;
 use crate::testing::thresholds_for;
@@ -72,7 +73,11 @@ pub(super) fn once(
     incident: Option<Incident>,
     scenario: &impl Fn(&Stage),
 ) -> Result<RunStatistics, Found> {
-    let world = Rc::new(RefCell::new(World::new(types, thresholds_for(seed))));
+    let settings = Settings {
+        thresholds: thresholds_for(seed),
+        ..Settings::default()
+    };
+    let world = Rc::new(RefCell::new(World::new(types, settings)));
     let outcome = caught(|| scenario(&Stage::new(Rc::clone(&world))))
         .and_then(|()| play(&world, seed, incident))
         .and_then(|ran| {
