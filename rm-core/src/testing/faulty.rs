@@ -39,6 +39,8 @@ pub const LESS_LOSES_AMONG_MANY: u8 = 23;
 pub const DECODE_IGNORES_THE_LENGTH: u8 = 24;
 /// A sum that overflows is taken to fit into the largest capital.
 pub const CONFLICT_SATURATES: u8 = 25;
+/// A request takes no part of an amount that is too small for it, so it has no barrier pin.
+pub const MEET_IS_ALL_OR_NOTHING: u8 = 26;
 /// The first value of `FAULT` that injects no bug into the credit type. Tests use this and higher
 /// values to select bugs in their own `ResourceType` or `Level` implementations.
 pub const ELSEWHERE: u8 = 100;
@@ -76,6 +78,7 @@ impl<const FAULT: u8> Credit for Units<FAULT> {
 
     fn meet(&self, other: &Self) -> Self {
         match FAULT {
+            MEET_IS_ALL_OR_NOTHING if self.0 < other.0 => Self(0),
             MEET_IS_TOO_LARGE => *self,
             MEET_IS_TOO_SMALL => Self(0),
             _ => Self(self.0.min(other.0)),

@@ -36,6 +36,8 @@ pub mod render;
 pub mod script;
 mod settings;
 pub mod simulate;
+#[doc(hidden)]
+pub mod starvation;
 pub mod trial;
 pub mod verify;
 

@@ -2,8 +2,6 @@
 //! modes of the holders and which modes conflict. Some conversions wait their turn among new
 //! requests, and most belong to lock transactions.
 
-mod random_modes;
-
 use rm_core::error::Denied;
 use rm_core::message::BlockerKind;
 use rm_core::owner::Precedence;
@@ -18,7 +16,7 @@ use rm_core::testing::thresholds_for;
 use rm_tests::exploration::is_long;
 use rm_tests::trees::{deep_tree, tree};
 
-use crate::random_modes::Modes;
+use rm_tests::random_modes::{self, Modes};
 
 const HOLDERS_MAX: usize = 6;
 const WAITERS_MAX: usize = 2;

@@ -10,6 +10,7 @@ mod lifecycle;
 mod liveness;
 mod rw_lock;
 mod semaphore;
+mod starvation;
 mod thresholds;
 mod tickets;
 

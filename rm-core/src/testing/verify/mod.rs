@@ -5,7 +5,7 @@
 //! the checks of [`verify`], which needs no table.
 //!
 //! [`verify`] takes a type and a few sample requests, one of each kind, such as a read and a write,
-//! or one unit and all units. It runs these checks, cheapest first:
+//! or one unit and all units. It runs these checks in order:
 //!
 //! 1. **Laws** ([`laws`]). It tests the laws of the credit, the levels and the type on the samples,
 //!    and on amounts derived from them by joining, meeting and subtracting. It then tests the
@@ -21,6 +21,8 @@
 //!    stalling links, under every policy. Two clients at each node request random samples, with
 //!    `try`, deadlines, cancellation, conversions and voluntary returns. The recorded
 //!    [history](super::history) must be valid.
+//! 4. **A search for starvation.** Six tasks on a few nodes keep requesting and converting random
+//!    samples, so that their holds always overlap. Every request must still be granted soon.
 //!
 //! If the type has [compatibility classes](ResourceType::classified_credit), the samples are also
 //! requested in two of those classes.
@@ -30,7 +32,7 @@
 //!
 //! A law failure reports the law, the smallest counterexample and the methods to inspect. An
 //! exploration failure reports the scenario and a shortest trace. A simulation failure reports the
-//! seed and the replay command.
+//! seed and the replay command. If a request starves, the failure lists the requests that passed it.
 //!
 //! Use a *small* instance of your type, with the same rules but only three or four units of credit.
 //! The number of states grows with the amount of credit, and most bugs that occur with many units
@@ -69,6 +71,7 @@ mod clusters;
 mod progress;
 mod scenarios;
 mod specification;
+mod starvation;
 
 use core::fmt;
 use std::collections::HashSet;
@@ -78,6 +81,7 @@ pub use self::clusters::Simulated;
 use self::progress::Progress;
 use self::scenarios::{Ask, Scenario};
 pub use self::specification::{Specification, verify_table};
+use self::starvation::Searched;
 use super::any_key;
 use super::explore::{self, Explorer, Violation};
 use super::laws::{self, BrokenLaw, Coverage, LawSettings};
@@ -127,6 +131,14 @@ impl Budget {
         match self {
             Self::Quick => 4,
             Self::Thorough => 200,
+        }
+    }
+
+    /// Returns the number of mixes of requests to search for starvation.
+    const fn mixes(self) -> u64 {
+        match self {
+            Self::Quick => 24,
+            Self::Thorough => 1_000,
         }
     }
 
@@ -238,6 +250,7 @@ pub struct Verified {
     pub explored: explore::Report,
     /// The simulation statistics, summed over all policies.
     pub simulated: Simulated,
+    searched: Searched,
     coverage: Coverage,
 }
 
@@ -256,6 +269,7 @@ impl fmt::Display for Verified {
             scenarios,
             explored,
             simulated,
+            searched,
             coverage,
         } = self;
         writeln!(f, "laws: each on {law_cases} samples of {amounts} amounts")?;
@@ -268,7 +282,8 @@ impl fmt::Display for Verified {
             explored.states,
             explored.elapsed.as_secs_f64()
         )?;
-        write!(f, "simulated: {simulated}")
+        writeln!(f, "simulated: {simulated}")?;
+        write!(f, "searched for starvation: {searched}")
     }
 }
 
@@ -310,6 +325,9 @@ pub enum Failed {
         /// The failure, with its seed and replay command.
         failure: Box<Failure>,
     },
+    /// Newer requests keep overtaking a request. The text lists those requests.
+    #[error("{0}")]
+    Starvation(String),
 }
 
 impl fmt::Debug for Failed {
@@ -366,7 +384,7 @@ fn check_laws<T: ResourceType>(
     Ok(CheckedLaws { amounts, coverage })
 }
 
-/// Explores and simulates clients that request `asks`.
+/// Runs the checks in which clients request `asks`.
 fn check_protocol<T: ResourceType>(
     resource_type: &T,
     asks: &[Ask<T::Credit>],
@@ -388,12 +406,14 @@ fn check_protocol<T: ResourceType>(
         }
     }
     let simulated = clusters::simulate(resource_type, asks, budget, &mut progress)?;
+    let searched = starvation::search(resource_type, asks, budget)?;
     Ok(Verified {
         amounts,
         law_cases: budget.law_cases(),
         scenarios: scenarios.len(),
         explored,
         simulated,
+        searched,
         coverage,
     })
 }

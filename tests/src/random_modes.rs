@@ -5,17 +5,23 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::modes::{DeclaredType, ModeDescription, ModeTable};
 use rm_core::resource::ResourceType;
 use rm_core::testing::random::Random;
-use rm_tests::sections::{PARTS, Sections};
 use rm_types::{ByteRangeType, Ids, RangeCredit};
+
+use crate::sections::{PARTS, Sections};
 
 /// Number of separate ranges in each part of a large set. One part exceeds a short description.
 const RANGES_PER_PART: u64 = 70;
 
 /// The amounts that holders request, and for each pair whether they exclude each other.
-pub(crate) struct Modes<T: ResourceType> {
-    pub(crate) resource_type: T,
-    pub(crate) levels: Vec<T::Level>,
-    pub(crate) conflicts: Vec<Vec<bool>>,
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Modes<T: ResourceType> {
+    /// The type of the resource.
+    pub resource_type: T,
+    /// The amount of each mode.
+    pub levels: Vec<T::Level>,
+    /// The conflicts, indexed by two modes.
+    pub conflicts: Vec<Vec<bool>>,
 }
 
 /// How a mode uses one part of a resource.
@@ -51,7 +57,8 @@ impl Use {
 
 /// A set of rows.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Rows;
+#[non_exhaustive]
+pub struct Rows;
 
 impl ResourceType for Rows {
     type Credit = Ids;
@@ -64,7 +71,8 @@ impl ResourceType for Rows {
     }
 }
 
-pub(crate) fn table(random: &mut Random) -> Modes<DeclaredType> {
+/// Returns the modes of a random conflict table.
+pub fn table(random: &mut Random) -> Modes<DeclaredType> {
     let (count, density) = (2 + random.index(9), 10 + random.below(50));
     let cells: Vec<_> = (0..256).map(|_| random.below(100) < density).collect();
     let conflict = |row: usize, column: usize| cells[row.max(column) * 16 + row.min(column)];
@@ -85,7 +93,8 @@ pub(crate) fn table(random: &mut Random) -> Modes<DeclaredType> {
     }
 }
 
-pub(crate) fn byte_ranges(random: &mut Random) -> Modes<ByteRangeType> {
+/// Returns modes that read and write several ranges of a file.
+pub fn byte_ranges(random: &mut Random) -> Modes<ByteRangeType> {
     of_parts(random, ByteRangeType::default(), &Use::MIXED, |uses| {
         let range = |(part, used): (u64, Use)| {
             let shares = used.shares(rm_types::byte_range::SHARES);
@@ -98,7 +107,8 @@ pub(crate) fn byte_ranges(random: &mut Random) -> Modes<ByteRangeType> {
     })
 }
 
-pub(crate) fn large_sets(random: &mut Random) -> Modes<Rows> {
+/// Returns sets of rows whose descriptions are long.
+pub fn large_sets(random: &mut Random) -> Modes<Rows> {
     let choices = [Use::None, Use::None, Use::None, Use::Write];
     of_parts(random, Rows, &choices, |uses| {
         let parts = (0..).zip(uses).filter(|&(_, used)| used == Use::Write);
@@ -108,7 +118,8 @@ pub(crate) fn large_sets(random: &mut Random) -> Modes<Rows> {
     })
 }
 
-pub(crate) fn shared_credit(random: &mut Random, shares: u64) -> Modes<Sections> {
+/// Returns modes that read and write the parts of a resource, each of which has `shares` shares.
+pub fn shared_credit(random: &mut Random, shares: u64) -> Modes<Sections> {
     of_parts(random, Sections(shares), &Use::MIXED, |uses| {
         uses.map(|used| Units(used.shares(shares)))
     })
