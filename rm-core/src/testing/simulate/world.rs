@@ -23,7 +23,7 @@ use crate::credit::Credit;
 use crate::id::{Boot, Class, Incarnation, LoanId, NodeId, Order, PeerId, Stamp};
 use crate::message::{Grant, Message};
 use crate::owner::effect::{Effect, Effects};
-use crate::owner::{Owner, Settings, Thresholds};
+use crate::owner::{Owner, Settings};
 use crate::resource::{Lending, ResourceType};
 use crate::testing::random::Random;
 use crate::testing::{check_owner_settings, render};
@@ -224,22 +224,11 @@ impl<'a, T: ResourceType> World<'a, T> {
         }
         world.settle_clients();
         world.fairness.limit(world.clients.len());
-        world.choose_thresholds();
+        check_owner_settings(&world.settings);
         for &(node, at) in &plan.shutdowns {
             world.schedule(at, Event::WindUp { node });
         }
         world
-    }
-
-    fn choose_thresholds(&mut self) {
-        // The fairness bounds assume that each recall and each want covers all waiting requests.
-        if self.fairness.bounds_bypass() {
-            Arc::make_mut(&mut self.settings).thresholds = Thresholds {
-                indexed_queue_min: self.plan.settings.thresholds.indexed_queue_min,
-                ..Thresholds::REAL
-            };
-        }
-        check_owner_settings(&self.settings);
     }
 
     /// Starts the clock of each debtor at the root's time.
