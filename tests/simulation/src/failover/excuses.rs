@@ -10,6 +10,7 @@
 //! | A hold is revoked or not confirmed | An operator has released the resource, or its root lacks the type. |
 //! | A session ends | Its send window has overflowed. |
 //! | A request fails, or a value is possibly stale | The resource is troubled, or was a moment ago. |
+//! | A request is overtaken | See [`places`]. |
 //! | A root waits for a lease | See [`lists`]. |
 
 use core::time::Duration;
@@ -21,6 +22,7 @@ use super::plan::LEASE;
 
 mod lists;
 mod observe;
+mod places;
 
 /// Maximum time from the end of a fault to the next renewal. Attempts to reconnect are up to 1 s
 /// apart, and a claim takes a few round trips.
@@ -106,6 +108,7 @@ enum Failure {
 #[derive(Debug)]
 pub(super) struct Excuses {
     observed_at: Time,
+    places_observed_at: Time,
     failures: Vec<Failure>,
     pub(super) resources: Vec<ResourceExcuses>,
     /// The time until which a member may be unable to report in a new view.
@@ -121,6 +124,8 @@ pub(super) struct Excuses {
     abandoned_until: Time,
     /// The time until which clients may not have noticed that a standalone server has crashed.
     pub(super) server_silent_until: Time,
+    /// The time at which a standalone server has last saved its ledgers and stopped.
+    pub(super) saved_at: Option<Time>,
     pub(super) processes: Vec<ProcessExcuses>,
     pub(super) lists: Lists,
 }
@@ -138,6 +143,7 @@ impl Excuses {
         };
         Self {
             observed_at: Time::ZERO,
+            places_observed_at: Time::ZERO,
             failures: vec![Failure::None; members],
             resources: vec![resource; resources],
             changes_troubled_until: Time::ZERO,
@@ -146,6 +152,7 @@ impl Excuses {
             claims_unfinished_until: Time::ZERO,
             abandoned_until: Time::ZERO,
             server_silent_until: Time::ZERO,
+            saved_at: None,
             processes: vec![process; processes],
             lists: Lists::default(),
         }

@@ -103,6 +103,10 @@ impl<T: ResourceType> World<T> {
         if self.now.since(self.excuses.observed_at) >= INTERVAL {
             self.observe_faults();
         }
+        if self.now.since(self.excuses.places_observed_at) >= INTERVAL {
+            self.excuses.places_observed_at = self.now;
+            self.observe_places();
+        }
     }
 
     /// Extends the excuses of all faults that are present now.
@@ -193,7 +197,7 @@ impl<T: ResourceType> World<T> {
     }
 
     /// Returns `true` if the member `index` is stopped, paused or cut off from the coordinator.
-    fn has_failed(&self, index: usize) -> bool {
+    pub(super) fn has_failed(&self, index: usize) -> bool {
         let process = &self.processes[index];
         process.live.is_none() || self.now < process.paused_until || self.coordinator.is_cut(index)
     }
@@ -239,7 +243,7 @@ impl<T: ResourceType> World<T> {
     }
 
     /// Returns `true` if a fault keeps a member from reporting in a new view.
-    fn is_change_delayed(&self) -> bool {
+    pub(super) fn is_change_delayed(&self) -> bool {
         let members = self.listed_members();
         let is_slow = |from| {
             members

@@ -25,6 +25,10 @@ pub enum Check {
     ClosedLoans,
     /// A request fails only for a cause.
     Denials,
+    /// No newer request overtakes the oldest one.
+    Places,
+    /// The oldest request keeps its place through a drain, a join or a clean restart.
+    PlacesInMoves,
     /// A root withholds credit only for processes that have yet to claim.
     Waits,
     /// Members activate a view and record their grants promptly.
