@@ -26,7 +26,13 @@ fn disconnected_debtor() -> UnitsOwner {
 fn connect(leaf: &mut UnitsOwner) -> Vec<u32> {
     let mut up = Fx::new();
     leaf.on_creditor_up(NOW, CREDITOR, 0, &mut up);
-    let (_, _, granted) = run((&mut root(Policy::Exact), DEBTOR), leaf, up, Fx::new());
+    let mut root = root(Policy::Exact);
+    let (_, _, granted) = run((&mut root, DEBTOR), leaf, up, Fx::new());
+
+    // The root's timer answers the inquiries.
+    let mut down = Fx::new();
+    root.on_deadline(NOW, &mut down);
+    run((&mut root, DEBTOR), leaf, Fx::new(), down);
     granted
 }
 
