@@ -56,7 +56,7 @@ fn assert_reaches<O: PartialEq>(
     scenario: fn(Thresholds, u64) -> O,
     mut unreached: Vec<(&str, Thresholds)>,
 ) {
-    for seed in 0..40 {
+    for seed in 0..400 {
         let tiny = scenario(Thresholds::TINY, seed);
         unreached.retain(|&(_, other)| scenario(other, seed) == tiny);
         if unreached.is_empty() {

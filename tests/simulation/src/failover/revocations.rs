@@ -26,6 +26,8 @@ pub(super) struct Revocations<C> {
     /// The claimed IDs of the loans that a root has confirmed since the first closure.
     confirmed: BTreeSet<LoanId>,
     contest: Option<Contest>,
+    /// Whether a root has merged the loans in its ledger since the first closure.
+    has_merged_ledger: bool,
 }
 
 /// A release with `--now`.
@@ -59,6 +61,7 @@ impl<C: Credit> Revocations<C> {
             claims: BTreeMap::new(),
             confirmed: BTreeSet::new(),
             contest: None,
+            has_merged_ledger: false,
         }
     }
 
@@ -80,6 +83,11 @@ impl<C: Credit> Revocations<C> {
         for closure in &mut self.closures {
             closure.is_remembered = false;
         }
+    }
+
+    /// Records that a root has merged its loans. Claims then share only the merged amount.
+    pub(super) const fn on_merged_ledger(&mut self) {
+        self.has_merged_ledger |= self.has_closures();
     }
 
     pub(super) const fn has_closures(&self) -> bool {
@@ -159,7 +167,11 @@ impl<C: Credit> Revocations<C> {
         };
 
         let mut revived = contest.revived.iter().map(|id| &self.claims[id]);
-        if revived.any(|other| other.classes.conflicts(refused.classes)) {
+        let is_rival_claim = |other: &ClaimedCredit<C>| {
+            let overlaps = !other.amount.meet(&refused.amount).is_empty();
+            other.classes.conflicts(refused.classes) || (overlaps && self.has_merged_ledger)
+        };
+        if revived.any(is_rival_claim) {
             return true;
         }
 
