@@ -142,3 +142,31 @@ fn inherited_barrier_ends_with_newer_want_or_after_one_second() {
     assert_eq!(granted(&fx), [4]);
     assert_eq!(owner.next_deadline(), None);
 }
+
+/// Returns a root that has shut down while the request `of(DEBTOR, 3)` waited.
+fn shut_down_with_waiter() -> UnitsOwner {
+    let mut root = activated(Opening::free());
+    hear(&mut root, OTHER, want_of(OTHER, 1, 1));
+    hear(&mut root, DEBTOR, want_of(DEBTOR, 3, ALL));
+    root.shut_down(&mut Fx::new());
+    root
+}
+
+fn saved_places(root: &UnitsOwner) -> Vec<Order> {
+    let ledger = root.ledger(|peer| LoanHolder::Party(incarnation(peer)));
+    ledger.waiting
+}
+
+#[test]
+fn timer_after_shutdown_keeps_the_places_for_the_next_root() {
+    let mut root = shut_down_with_waiter();
+    root.on_deadline(NOW.after(Duration::from_secs(2)), &mut Fx::new());
+    assert_eq!(saved_places(&root), [of(DEBTOR, 3)]);
+}
+
+#[test]
+fn newer_want_after_shutdown_keeps_the_places_for_the_next_root() {
+    let mut root = shut_down_with_waiter();
+    hear(&mut root, DEBTOR, want_of(DEBTOR, 4, 1));
+    assert_eq!(saved_places(&root).first(), Some(&of(DEBTOR, 3)));
+}
