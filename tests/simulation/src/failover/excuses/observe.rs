@@ -88,7 +88,9 @@ impl<T: ResourceType> World<T> {
             let tolerated = self.tolerated_outage(live);
             let links = &mut self.excuses.processes[process.index].links;
             for (member, link) in links.iter_mut().enumerate() {
-                if !self.network.is_clear(self.now, process.index, member) {
+                let node = NodeId::of_name(&self.processes[member].name);
+                let is_clear = self.network.is_clear(self.now, process.index, member);
+                if !is_clear || live.borrower.is_stalled_at(node) {
                     link.outage.extend(previous, self.now);
                 }
                 if link.outage.has_lasted(tolerated, self.now) {
