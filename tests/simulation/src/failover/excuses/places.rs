@@ -3,6 +3,7 @@
 //! * A member crashes or leaves without a handover, or the root is down.
 //! * A node cannot reach the root, or its messages wait behind the claims of other locks.
 //! * A node may lose its session or its claim.
+//! * A standalone server has stopped without closing its connections, and a node has yet to notice.
 //! * A fault delays a move, so that a waiter may need more than a second to reconnect.
 
 use core::time::Duration;
@@ -69,6 +70,7 @@ impl<T: ResourceType> World<T> {
         };
 
         may_lose_session
+            || self.now < self.excuses.server_silent_until
             || self.has_failed(root)
             || is_unreachable(root)
             || (is_moving && is_delayed())
