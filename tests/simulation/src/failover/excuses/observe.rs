@@ -50,7 +50,10 @@ impl<T: ResourceType> World<T> {
         let lease = lease.min(self.plan.shortest_lease());
 
         // A renewal is due after a quarter of the lease, and clocks drift by 2%.
-        let tolerated = (lease * 7 / 10).saturating_sub(live.borrower.backlog.renewal_delay());
+        // An outage that begins within a round trip of that time still loses the answer.
+        let round_trip = 2 * self.network.delays.usual;
+        let delay = round_trip + live.borrower.backlog.renewal_delay();
+        let tolerated = (lease * 7 / 10).saturating_sub(delay);
 
         // A relay's client has only what was left of the relay's lease at its own last renewal.
         match self.plan.has(Extra::CutRelayClients) && live.borrower.relayed.is_some() {
@@ -76,6 +79,7 @@ impl<T: ResourceType> World<T> {
             let index = self.index_of(debtor.node);
             self.excuses.processes[index].overrun_at = Some(self.now);
             self.excuses.on_lost_session(self.now);
+            self.observe_faults();
         }
     }
 

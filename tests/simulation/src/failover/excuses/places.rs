@@ -3,11 +3,13 @@
 //! * A member crashes or leaves without a handover, or the root is down.
 //! * A node cannot reach the root, or its messages wait behind the claims of other locks.
 //! * A node may lose its session or its claim.
+//! * A relay withholds credit, because its own lease could end before its client's lease.
 //! * A standalone server has stopped without closing its connections, and a node has yet to notice.
 //! * A fault delays a move, so that a waiter may need more than a second to reconnect.
 
 use core::time::Duration;
 
+use rm_core::id::NodeId;
 use rm_core::owner::Owner;
 use rm_core::resource::ResourceType;
 use rm_core::time::Time;
@@ -51,10 +53,12 @@ impl<T: ResourceType> World<T> {
 
         let is_cut_off = |process: &Process<T>, member: usize| {
             let excuses = &self.excuses.processes[process.index];
+            let node = NodeId::of_name(&self.processes[member].name);
             process.live.as_ref().is_some_and(|live| {
                 self.now < process.paused_until
                     || live.borrower.is_stalled(process.clock.read(self.now))
                     || live.borrower.fake_host.is_congested()
+                    || live.borrower.withholds(node)
                     || excuses.was_cut_off(member, self.now.max(reconnected_at))
             })
         };
