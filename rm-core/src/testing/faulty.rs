@@ -2,6 +2,11 @@
 //! kit detects the bug it targets.
 
 use crate::credit::{Credit, Malformed};
+#[cfg(test)]
+use crate::{
+    id::{ResourceKey, TypeId},
+    resource::ResourceType,
+};
 
 /// The resource's total credit. With the [`JOIN_SATURATES`] bug, `join` saturates at this amount.
 pub const CAPITAL: u64 = 8;
@@ -169,5 +174,24 @@ impl<const FAULT: u8> Credit for Units<FAULT> {
         bytes
             .map(|bytes| Self(u64::from_le_bytes(bytes)))
             .map_err(|_| Malformed)
+    }
+}
+
+/// A semaphore with the given number of units.
+#[cfg(test)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Semaphore<const FAULT: u8>(pub(super) u64);
+
+#[cfg(test)]
+impl<const FAULT: u8> ResourceType for Semaphore<FAULT> {
+    type Credit = Units<FAULT>;
+    type Level = Units<FAULT>;
+
+    const ID: TypeId = TypeId(2000);
+
+    const NAME: &'static str = "semaphore";
+
+    fn capital(&self, _key: &ResourceKey) -> Units<FAULT> {
+        Units(self.0)
     }
 }

@@ -3,27 +3,11 @@
 use super::*;
 use crate::id::{ResourceKey, TypeId};
 use crate::resource::Lending;
-use crate::testing::faulty::{CONFLICT_IS_LOOSE, SOUND, Units};
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Semaphore<const FAULT: u8>;
-
-impl<const FAULT: u8> ResourceType for Semaphore<FAULT> {
-    type Credit = Units<FAULT>;
-    type Level = Units<FAULT>;
-
-    const ID: TypeId = TypeId(2000);
-
-    const NAME: &'static str = "semaphore";
-
-    fn capital(&self, _key: &ResourceKey) -> Units<FAULT> {
-        Units(2)
-    }
-}
+use crate::testing::faulty::{CONFLICT_IS_LOOSE, SOUND, Semaphore, Units};
 
 fn two_takers<const FAULT: u8>() -> Explorer<Semaphore<FAULT>> {
     let takes = |node| Client::at(node).acquire(Units(1)).release();
-    Explorer::new(&Semaphore, Tree::star(2)).clients([takes(1), takes(2)])
+    Explorer::new(&Semaphore(2), Tree::star(2)).clients([takes(1), takes(2)])
 }
 
 #[test]
@@ -101,7 +85,7 @@ fn busy_worlds() -> [Explorer<Semaphore<SOUND>>; 4] {
         .with("L2", 1)
         .with("L3", 0);
     let three = Tree::star(3);
-    let world = |tree: &Tree| Explorer::new(&Semaphore, tree.clone());
+    let world = |tree: &Tree| Explorer::new(&Semaphore(2), tree.clone());
     [
         world(&three).clients([takes(1, 1), takes(2, 2), takes(3, 1)]),
         world(&three).clients([tries(1, 2), takes(2, 1).return_spare(), takes(0, 2)]),

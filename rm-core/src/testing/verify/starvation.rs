@@ -69,26 +69,11 @@ fn job<T: ResourceType>(resource_type: &T, asks: &[Ask<T::Credit>], random: &mut
 mod tests {
     use super::super::scenarios::asks;
     use super::*;
-    use crate::id::{ResourceKey, TypeId};
-    use crate::testing::faulty::{CAPITAL, MEET_IS_ALL_OR_NOTHING, SOUND, Units};
-
-    #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-    struct Semaphore<const FAULT: u8>;
-
-    impl<const FAULT: u8> ResourceType for Semaphore<FAULT> {
-        type Credit = Units<FAULT>;
-        type Level = Units<FAULT>;
-        const ID: TypeId = TypeId(2000);
-        const NAME: &'static str = "semaphore";
-
-        fn capital(&self, _: &ResourceKey) -> Units<FAULT> {
-            Units(CAPITAL)
-        }
-    }
+    use crate::testing::faulty::{CAPITAL, MEET_IS_ALL_OR_NOTHING, SOUND, Semaphore, Units};
 
     fn search_semaphore<const FAULT: u8>() -> Result<Searched, Failed> {
         let asks = asks::<Semaphore<FAULT>>(&[Units(1), Units(CAPITAL)], &Units(CAPITAL));
-        search(&Semaphore::<FAULT>, &asks, Budget::Quick)
+        search(&Semaphore::<FAULT>(CAPITAL), &asks, Budget::Quick)
     }
 
     #[test]

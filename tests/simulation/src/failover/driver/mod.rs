@@ -27,7 +27,7 @@ pub(super) use self::backlog::Backlog;
 use self::backlog::Capacity;
 pub(super) use self::borrower::Borrowing;
 pub(super) use self::lender::Lending;
-pub(super) use self::relayed::{RELAYED_RENEWAL_INTERVAL, RelayedClient};
+pub(super) use self::relayed::RelayedClient;
 use rm_core::credit::Opaque;
 use rm_core::handover::report::ReportedLedger;
 use rm_core::id::{Incarnation, LoanId, ResourceKey, Stamp};

@@ -8,7 +8,7 @@ use rm_core::runtime::Host as _;
 use rm_core::time::Time;
 
 use super::super::Extra;
-use super::super::driver::{Lending, RELAYED_RENEWAL_INTERVAL};
+use super::super::driver::Lending;
 use super::super::incarnation::Live;
 use super::super::process::Process;
 use super::super::world::World;
@@ -55,9 +55,10 @@ impl<T: ResourceType> World<T> {
         let delay = round_trip + live.borrower.backlog.renewal_delay();
         let tolerated = (lease * 7 / 10).saturating_sub(delay);
 
-        // A relay's client has only what was left of the relay's lease at its own last renewal.
+        // A relay's client has only what was left of the relay's lease, of which the manual promises
+        // 52%.
         match self.plan.has(Extra::CutRelayClients) && live.borrower.relayed.is_some() {
-            true => tolerated.saturating_sub(RELAYED_RENEWAL_INTERVAL),
+            true => (lease * 52 / 100).saturating_sub(delay),
             false => tolerated,
         }
     }

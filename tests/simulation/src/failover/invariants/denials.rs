@@ -99,7 +99,10 @@ impl<T: ResourceType> World<T> {
                 denial.is_bounded && is_brief && self.plan.has(Extra::TwoLimits)
             }
             AcquireError::Busy { .. } => {
-                denial.is_bounded && (self.has_rival(denial) || self.meets_class_change(denial))
+                let has_cause = self.has_rival(denial)
+                    || self.meets_class_change(denial)
+                    || self.changes_class_beside_a_holder(denial);
+                denial.is_bounded && has_cause
             }
             AcquireError::WouldDeadlock { .. } => self.has_rival(denial),
             AcquireError::Refused => self.plan.has(Extra::SmallLimits),
@@ -148,6 +151,24 @@ impl<T: ResourceType> World<T> {
                 && !demand.classes.is_empty()
                 && denial.since <= demand.since.after(PROPAGATION)
         })
+    }
+
+    /// Returns `true` if the request changes a class, and shares another part with a current holder.
+    /// That holder's node can answer `Busy` for the shared part before it is asked for the group.
+    fn changes_class_beside_a_holder(&self, denial: &Denial) -> bool {
+        let demands = self.oracle.demands.0.iter();
+        let mut same = demands.filter(|demand| demand.resource == denial.resource);
+        let Some(own) = same.clone().rfind(|demand| demand.caller == denial.caller) else {
+            return false;
+        };
+
+        let changes_class = (same.clone()).any(|other| other.classes.conflicts(own.classes));
+        let shares_a_part = |other: &Demand<T::Credit>| {
+            other.caller != own.caller
+                && denial.since <= other.until
+                && !other.credit.meet(&own.credit).is_empty()
+        };
+        changes_class && same.any(shares_a_part)
     }
 
     /// Returns `true` if the demands of all callers did not fit together while the request waited.
