@@ -1,0 +1,109 @@
+//! The advice for a second bare word in `rmctl lock`, which may be a command or another name.
+
+use std::ffi::OsString;
+
+use clap::Parser as _;
+use clap::error::{ContextKind, ErrorKind};
+use rm_node::internal::mask_password;
+
+use super::{Rmctl, RmctlCommand};
+use crate::io::output::{excerpt, join};
+use crate::report::why::render::shell_word;
+
+/// Maximum number of words in a corrected line.
+const WORDS_MAX: usize = 32;
+
+/// Returns both corrections of the command line `words`, if `error` is about a second bare word.
+pub(super) fn corrections(error: &clap::Error, words: &[OsString]) -> Option<String> {
+    if error.kind() != ErrorKind::UnknownArgument {
+        return None;
+    }
+    let rejected = error.get(ContextKind::InvalidArg)?.to_string();
+    let is_second = |&index: &usize| {
+        let word = &words[index];
+        is_bare(word) && word.to_string_lossy() == rejected && has_name(&words[..index])
+    };
+    let (before, rest) = words.split_at((1..words.len()).find(is_second)?);
+
+    let separator = OsString::from("--");
+    let as_command = before.iter().chain([&separator]).chain(rest);
+
+    let flag = OsString::from("--name");
+    let (names, after) = rest.split_at(rest.iter().take_while(|word| is_bare(word)).count());
+    let named = names.iter().flat_map(|name| [&flag, name]);
+    let as_names = before.iter().chain(named).chain(after);
+
+    Some(format!(
+        "'rmctl lock' takes one name before --\n  to run a command:  {}\n  for several locks: {}",
+        line(as_command),
+        line(as_names),
+    ))
+}
+
+fn is_bare(word: &OsString) -> bool {
+    !word.as_encoded_bytes().starts_with(b"-")
+}
+
+/// Returns `true` if `words` are a call of `rmctl lock` that has a name, and lacks only its command.
+fn has_name(words: &[OsString]) -> bool {
+    let command = ["--", "true"].map(OsString::from);
+    Rmctl::try_parse_from(words.iter().chain(&command)).is_ok_and(
+        |rmctl| matches!(rmctl.command, RmctlCommand::Lock(lock) if !lock.names().is_empty()),
+    )
+}
+
+/// Formats a command line for a shell.
+fn line<'a>(words: impl Iterator<Item = &'a OsString>) -> String {
+    let mut arguments = words.skip(1);
+    let shown = arguments.by_ref().take(WORDS_MAX).map(|word| {
+        let text = excerpt(&mask_password(&word.to_string_lossy()));
+        shell_word(text.as_bytes())
+    });
+    let shown = join(shown, " ");
+    match arguments.next() {
+        Some(_) => format!("rmctl {shown} ..."),
+        None => format!("rmctl {shown}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn advice(line: &str) -> Option<Vec<String>> {
+        let words = Vec::from_iter(line.split(' ').map(OsString::from));
+        let error = Rmctl::try_parse_from(&words).unwrap_err();
+        let text = corrections(&error, &words)?;
+        let lines = text.lines().filter_map(|line| line.split_once(": "));
+        Some(lines.map(|(_, line)| line.trim().to_owned()).collect())
+    }
+
+    #[test]
+    fn second_word_gets_both_corrections() {
+        assert_eq!(
+            advice("rmctl lock -w 5 deploy ssh web1 -- rm cache").unwrap(),
+            [
+                "rmctl lock -w 5 deploy -- ssh web1 -- rm cache",
+                "rmctl lock -w 5 deploy --name ssh --name web1 -- rm cache",
+            ]
+        );
+    }
+
+    #[test]
+    fn flags_after_the_second_word_are_not_parsed() {
+        let lines = advice("rmctl lock job psql -h db").unwrap();
+        assert_eq!(lines[0], "rmctl lock job -- psql -h db");
+    }
+
+    #[test]
+    fn second_word_may_equal_the_name() {
+        let lines = advice("rmctl lock sh sh -c id").unwrap();
+        assert_eq!(lines[0], "rmctl lock sh -- sh -c id");
+    }
+
+    #[test]
+    fn other_errors_get_no_corrections() {
+        assert_eq!(advice("rmctl lock job --unknown -- true"), None);
+        assert_eq!(advice("rmctl status extra"), None);
+    }
+}
