@@ -1,4 +1,4 @@
-//! The holds whose `acquire()` statement has discarded the guard. They last until their client is
+//! The holds of `acquire()` whose guards were garbage collected. They last until their client is
 //! closed or the process exits.
 
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-"""A statement that discards the guard of `acquire()` holds the lock until the client is closed."""
+"""If the guard of `acquire()` is collected, the lock stays held until the client is closed."""
 
 import asyncio
 from collections.abc import Callable
@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import rmlock
-from processes import DEADLINE, finish, is_granted, running, until
+from processes import DEADLINE, finish, is_granted, python, until
 
 Script = Callable[..., Any]
 Kind = Callable[..., rmlock.Request | rmlock.GroupRequest]
@@ -24,9 +24,66 @@ KINDS: dict[str, Kind] = {
 }
 
 
-def test_each_statement_holds_or_releases(bare: Path) -> None:
-    with running(bare, Path(__file__).with_name("statements.py")) as child:
-        assert finish(child) == ""
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "request.acquire()",
+        "guard = request.acquire(); del guard",
+        "all([request.acquire()])",
+        "await asyncio.gather(request.acquire_async())",
+        "await asyncio.to_thread(request.acquire)",
+        "await asyncio.wait_for(request.acquire_async(), 60)",
+    ],
+)
+def test_each_statement_holds(bare: Path, statement: str) -> None:
+    code = f"""
+        import asyncio, gc, logging, rmlock
+        logging.disable()
+        client = rmlock.Client.local()
+        request = client.rw_lock("a").write()
+
+        async def main():
+            {statement}
+
+        asyncio.run(main())
+        gc.collect()
+        print(client.lock("a").locked())
+    """
+    with python(code, interpreter=bare) as child:
+        assert finish(child) == "True"
+
+
+def test_interrupted_acquire_holds_nothing(bare: Path) -> None:
+    # The release and the interruption arrive in each order, a few iterations of the loop apart.
+    code = """
+        import asyncio, gc, itertools, rmlock
+        client = rmlock.Client.local()
+        lock = client.rw_lock("a")
+
+        async def race(timeout, release_at, cancel_at):
+            holder = lock.write().acquire()
+            task = asyncio.ensure_future(asyncio.wait_for(lock.write().acquire_async(), timeout))
+            for step in range(8):
+                if step == release_at:
+                    holder.release()
+                if step == cancel_at:
+                    task.cancel()
+                await asyncio.sleep(0)
+            try:
+                (await task).release()
+                return "granted"
+            except (asyncio.CancelledError, asyncio.TimeoutError):
+                return "interrupted"
+
+        outcomes = set()
+        for case in itertools.product([60, 1e-9], range(8), range(1, 9)):
+            outcomes.add(asyncio.run(race(*case)))
+            gc.collect()
+            assert not client.lock("a").locked(), case
+        print(*sorted(outcomes))
+    """
+    with python(code, interpreter=bare) as child:
+        assert finish(child) == "granted interrupted"
 
 
 @pytest.mark.parametrize("is_async", [False, True], ids=["sync", "async"])

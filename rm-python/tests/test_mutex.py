@@ -152,27 +152,6 @@ def test_hold_of_another_live_object_cannot_be_released(client: rmlock.Client, n
         client.lock(name).release()
 
 
-@pytest.mark.parametrize(
-    "statement",
-    [
-        "with client.lock(name).acquire(timeout=5): pass",
-        "with client.rlock(name).acquire() as held: pass",
-        "with (lambda: client.lock(name).acquire())(): pass",
-        "with await client.async_lock(name).acquire(): pass",
-        "async with await client.async_rlock(name).acquire(timeout=5): pass",
-    ],
-)
-def test_with_on_the_result_of_acquire_is_refused_and_holds_nothing(statement: str) -> None:
-    client = rmlock.Client.local()
-    scope = {"client": client, "name": "a"}
-    exec(f"async def main():\n    {statement}", scope)
-    # The interpreter specializes code that runs often.
-    for _ in range(20):
-        with pytest.raises(TypeError, match="with lock:"):
-            asyncio.run(scope["main"]())
-    assert is_granted(client.rw_lock("a").write)
-
-
 def test_caller_of_wait_for_owns_the_rlock(
     client: rmlock.Client, name: str, other: rmlock.RwLock
 ) -> None:

@@ -21,6 +21,7 @@ from tooz import coordination, locking
 import rmlock
 
 from . import _url
+from ._methods import take
 from ._wait import time_left, wait
 
 if TYPE_CHECKING:
@@ -82,7 +83,7 @@ class Lock(locking.Lock):
         request = make_request(timeout=timeout)
         limit, started = request._timeout, time.monotonic()
         while True:
-            guard = request.acquire()
+            guard = take(request)
             lost = self._lost_guard()
             if lost is None:
                 return guard
