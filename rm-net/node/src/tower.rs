@@ -5,9 +5,9 @@
 //! lock, with a timeout, before it calls the inner service. It inserts a [`RequestLock`] into the
 //! request's extensions, which provides the fencing token and reports whether the lock was lost.
 //!
-//! **Lock duration.** The lock is held until the inner service has produced a response and all
-//! clones of the [`RequestLock`] have been dropped. A handler that keeps reading or writing while
-//! its response body streams should move a clone into the body.
+//! **Lock duration.** The lock is held until the response's body has ended or is dropped, and all
+//! clones of the [`RequestLock`] have been dropped. A slow HTTP client can therefore prolong the
+//! hold of a streamed body. Select no lock for an endless body, such as a stream of events.
 //!
 //! **Errors.** If the lock cannot be acquired, the request fails with a boxed [`AcquireError`],
 //! following the convention of other `tower` layers. The error lists the blockers. With `axum`, use
@@ -30,11 +30,13 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use http::request::Parts;
-use http::{Method, Request};
+use http::{Method, Request, Response};
+use http_body::{Body, Frame, SizeHint};
+use pin_project_lite::pin_project;
 use rm_core::runtime::Domain;
 use rm_rwlock::all::{AnyGuard, LockSpec};
 use rm_rwlock::{AcquireError, LockMode, LostReason, RwLock};
@@ -142,14 +144,16 @@ pub struct Locked<S> {
     layer: LockLayer,
 }
 
-impl<S, B> Service<Request<B>> for Locked<S>
+impl<S, B, R> Service<Request<B>> for Locked<S>
 where
-    S: Service<Request<B>, Error: Into<BoxError>, Future: Send> + Clone + Send + 'static,
+    S: Service<Request<B>, Response = Response<R>> + Clone + Send + 'static,
+    S::Error: Into<BoxError>,
+    S::Future: Send,
     B: Send + 'static,
 {
-    type Response = S::Response;
+    type Response = Response<LockedBody<R>>;
     type Error = BoxError;
-    type Future = Pin<Box<dyn Future<Output = Result<S::Response, BoxError>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, BoxError>> + Send>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         self.service.poll_ready(cx).map_err(Into::into)
@@ -170,9 +174,45 @@ where
                 parts.extensions.insert(lock.clone());
             }
             let response = service.call(Request::from_parts(parts, body)).await;
-            drop(lock);
-            response.map_err(Into::into)
+            let response = response.map_err(Into::into)?;
+            Ok(response.map(|body| LockedBody { body, lock }))
         })
+    }
+}
+
+pin_project! {
+    /// The body of a response from [`Locked`], which holds the request's lock until its end.
+    #[derive(Debug)]
+    pub struct LockedBody<B> {
+        #[pin]
+        body: B,
+        // Fields are dropped in order, so the body's destructor runs under the lock.
+        lock: Option<RequestLock>,
+    }
+}
+
+impl<B: Body> Body for LockedBody<B> {
+    type Data = B::Data;
+    type Error = B::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
+        let mut this = self.project();
+        let frame = ready!(this.body.as_mut().poll_frame(cx));
+        if frame.is_none() || this.body.is_end_stream() {
+            *this.lock = None;
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
     }
 }
 

@@ -7,14 +7,17 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use axum::body::Body;
+use futures_util::stream;
 use http::{Method, Request, Response};
+use http_body_util::BodyExt as _;
 use rm_net::Node;
 use rm_net::tower::{BoxError, LockLayer, RequestLock, by_method};
 use rm_rwlock::{AcquireError, LockMode};
 use tower::{Layer, Service, ServiceExt, service_fn};
 
-/// A handler's response, which contains the lock that was attached to the request.
-type Answer = Response<Option<RequestLock>>;
+/// A handler's response, whose extensions contain the lock that was attached to the request.
+type Answer = Response<()>;
 
 fn request(method: Method, path: &str) -> Request<()> {
     let request = Request::builder().method(method).uri(path).body(());
@@ -30,7 +33,9 @@ fn by_path(node: &Node) -> LockLayer {
 
 /// Returns the request's lock in the response.
 async fn echo_lock(request: Request<()>) -> Result<Answer, Infallible> {
-    Ok(Response::new(request.extensions().get().cloned()))
+    let mut answer = Response::new(());
+    *answer.extensions_mut() = request.extensions().clone();
+    Ok(answer)
 }
 
 /// Never responds.
@@ -40,7 +45,7 @@ async fn hang(_: Request<()>) -> Result<Answer, Infallible> {
 
 async fn answer(layer: &LockLayer, request: Request<()>) -> Option<RequestLock> {
     let answer = layer.layer(service_fn(echo_lock)).oneshot(request).await;
-    answer.expect("an answer").into_body()
+    answer.expect("an answer").extensions_mut().remove()
 }
 
 #[tokio::test]
@@ -79,6 +84,37 @@ async fn the_lock_lasts_as_long_as_the_last_clone() {
     drop(lock);
     assert!(node.rw_lock("a").try_write().await.is_err());
     drop(clone);
+    assert!(node.rw_lock("a").try_write().await.is_ok());
+}
+
+/// Responds with a body of two chunks, and keeps no clone of the lock.
+async fn download(_: Request<()>) -> Result<Response<Body>, Infallible> {
+    let chunks = stream::iter(["one", "two"].map(Ok::<_, Infallible>));
+    Ok(Response::new(Body::from_stream(chunks)))
+}
+
+#[tokio::test]
+async fn the_lock_lasts_until_the_body_ends() {
+    let node = Node::in_process();
+    let service = by_path(&node).layer(service_fn(download));
+    let answer = service.oneshot(request(Method::GET, "/volumes/a")).await;
+    let mut body = answer.expect("an answer").into_body();
+
+    for _ in 0..2 {
+        assert!(node.rw_lock("a").try_write().await.is_err());
+        assert!(body.frame().await.is_some());
+    }
+    assert!(body.frame().await.is_none());
+    assert!(node.rw_lock("a").try_write().await.is_ok());
+}
+
+#[tokio::test]
+async fn dropped_body_releases_the_lock() {
+    let node = Node::in_process();
+    let service = by_path(&node).layer(service_fn(download));
+    let answer = service.oneshot(request(Method::GET, "/volumes/a")).await;
+    assert!(node.rw_lock("a").try_write().await.is_err());
+    drop(answer);
     assert!(node.rw_lock("a").try_write().await.is_ok());
 }
 
@@ -142,9 +178,9 @@ impl Clone for Strict {
 }
 
 impl Service<Request<()>> for Strict {
-    type Response = ();
+    type Response = Answer;
     type Error = Infallible;
-    type Future = Ready<Result<(), Infallible>>;
+    type Future = Ready<Result<Answer, Infallible>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.is_ready = true;
@@ -153,7 +189,7 @@ impl Service<Request<()>> for Strict {
 
     fn call(&mut self, _: Request<()>) -> Self::Future {
         assert!(self.is_ready, "called before it was ready");
-        ready(Ok(()))
+        ready(Ok(Response::new(())))
     }
 }
 
