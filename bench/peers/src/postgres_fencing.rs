@@ -142,6 +142,30 @@ async fn load_of_a_reader_rejects_only_earlier_writers() {
 }
 
 #[tokio::test]
+async fn loads_that_raise_nothing_do_not_wait_for_each_other() {
+    let Some(database) = Database::start().await else {
+        return;
+    };
+    assert!(database.write(NEW).await);
+    let mark = bind_for_load(NEW - 1).expect("the token fits");
+    let load = async |transaction: &Transaction<'_>| {
+        let raised = transaction
+            .execute(POSTGRES.raise_for_load, &[&LOCK, &mark])
+            .await;
+        raised.expect("the mark is valid")
+    };
+
+    let (mut one, mut other) = (database.connect().await, database.connect().await);
+    let open = one.transaction().await.expect("begun");
+    load(&open).await;
+    let second = other.transaction().await.expect("begun");
+    tokio::select! {
+        rows = load(&second) => assert_eq!(rows, 0),
+        () = database.until_blocked() => panic!("the second load waits"),
+    }
+}
+
+#[tokio::test]
 async fn last_write_is_the_token_that_was_recorded_last() {
     let Some(Database {
         server: _server,
@@ -248,8 +272,7 @@ async fn stale_write_that_overlaps_a_newer_one_fails_at_every_isolation_level() 
 #[tokio::test]
 async fn statements_for_a_single_row_reject_a_stale_token() {
     const LOAD: &str = "UPDATE volumes SET fence = :mark WHERE id = :id AND fence < :mark";
-    const WRITE: &str =
-        "UPDATE volumes SET size = :size, fence = :token WHERE id = :id AND fence <= :token";
+    const WRITE: &str = "UPDATE volumes SET size = :size, fence = :token WHERE id = :id AND fence <= :token AND :token % 2 = 1";
     let Some(database) = Database::start().await else {
         return;
     };
@@ -261,6 +284,7 @@ async fn statements_for_a_single_row_reject_a_stale_token() {
         (WRITE, bind(OLD), 0),
         (WRITE, bind(NEW), 1),
         (WRITE, bind(NEW), 1),
+        (WRITE, Ok((NEW + 1).cast_signed()), 0),
     ] {
         assert!(include_str!("../../../docs/guides/fencing.md").contains(recipe));
         let statement = [":size", ":token", ":mark"]

@@ -31,7 +31,8 @@
 //! On S3 and Azure Blob Storage, the condition is `If-Match: <etag>`, or `If-None-Match: *` for the
 //! first write. On Google Cloud Storage, it is `ifGenerationMatch`, with 0 for the first write.
 //! A metadata update keeps the generation, so a mark in the metadata also needs
-//! `ifMetagenerationMatch`.
+//! `ifMetagenerationMatch`. On S3, both 409 and 412 mean [`Swap::Changed`]. Google Cloud Storage
+//! allows one write per second to an object, and a load that raises the mark counts as a write.
 //!
 //! Large data does not need to be written with compare-and-set. Write it under a unique name that
 //! includes the fencing token, and then conditionally replace a small object that points to it.

@@ -3,7 +3,7 @@
 use rm_net::Client as LockClient;
 use rm_rwlock::fencing::path::PathFence;
 use rm_rwlock::fencing::sql::{POSTGRES, PathStep};
-use tokio_postgres::Transaction;
+use tokio_postgres::{IsolationLevel, Transaction};
 
 use super::Database;
 
@@ -144,5 +144,36 @@ async fn writers_of_unrelated_paths_do_not_wait_for_each_other() {
     tokio::select! {
         is_admitted = write(&transaction, &fences) => assert!(is_admitted),
         () = database.until_blocked() => panic!("the second writer waits"),
+    }
+}
+
+#[tokio::test]
+async fn stronger_isolation_needs_a_committed_load() {
+    let Some(database) = Database::start().await else {
+        return;
+    };
+    let (locks, mut client) = (LockClient::in_process(), database.connect().await);
+
+    for level in [IsolationLevel::RepeatableRead, IsolationLevel::Serializable] {
+        let fences = writer(&locks, "a/b").await;
+        let begun = client.build_transaction().isolation_level(level).start();
+        let transaction = begun.await.expect("begun");
+        let mut first_error = None;
+        for step in POSTGRES.path.admit_write(&fences).expect("a writer") {
+            let rows = transaction
+                .execute(step.sql, &[&step.path, &step.token])
+                .await;
+            first_error = first_error.or(rows.err());
+        }
+        let error = format!("{:?}", first_error.expect("a step fails"));
+        assert!(error.contains("at READ COMMITTED"), "{error}");
+        transaction.rollback().await.expect("rolled back");
+
+        let transaction = client.transaction().await.expect("begun");
+        load(&transaction, &fences).await;
+        transaction.commit().await.expect("committed");
+
+        let begun = client.build_transaction().isolation_level(level).start();
+        assert!(write(&begun.await.expect("begun"), &fences).await);
     }
 }

@@ -16,9 +16,9 @@ use crate::fencing::path::{PathFence, require_writer};
 /// wait for each other only while one of them raises the mark of a common ancestor. On MySQL and
 /// SQLite, the transactions run one at a time.
 ///
-/// Use the isolation level `READ COMMITTED`. At a stronger level, PostgreSQL's snapshot can miss a
-/// write for which a step has waited, so first commit [`raise_for_load`](Self::raise_for_load) in a
-/// separate transaction.
+/// Use the isolation level `READ COMMITTED`. At a stronger level, PostgreSQL's snapshot could miss a
+/// write for which a step has waited, so a step that would raise a mark fails. If you need such a
+/// level, first commit [`raise_for_load`](Self::raise_for_load) at `READ COMMITTED`.
 ///
 /// # Examples
 ///
@@ -144,6 +144,22 @@ pub(super) const SQLITE: PathStatements = PathStatements {
     },
 };
 
+/// Returns the statement that raises the row `$kind`. Plain SQL cannot raise an error, so the
+/// statement casts its message to a number.
+macro_rules! postgres_raise {
+    ($kind:literal) => {
+        concat!(
+            "UPDATE rm_path_fence SET token = CASE
+                WHEN current_setting('transaction_isolation') LIKE 'read %' THEN $2
+                ELSE ('raise the marks of a path at READ COMMITTED, not at '
+                    || current_setting('transaction_isolation'))::BIGINT
+            END WHERE path = $1 AND kind = '",
+            $kind,
+            "' AND token < $2"
+        )
+    };
+}
+
 pub(super) const POSTGRES: PathStatements = PathStatements {
     create_table: "CREATE TABLE IF NOT EXISTS rm_path_fence (
         path BYTEA NOT NULL,
@@ -154,14 +170,12 @@ pub(super) const POSTGRES: PathStatements = PathStatements {
     register: "INSERT INTO rm_path_fence (path, kind, token)
         VALUES ($1, 'mark', $2), ($1, 'below', $2) ON CONFLICT DO NOTHING",
     mark: RowStatements {
-        raise: "UPDATE rm_path_fence SET token = $2
-            WHERE path = $1 AND kind = 'mark' AND token < $2",
+        raise: postgres_raise!("mark"),
         check: "SELECT 1 FROM rm_path_fence
             WHERE path = $1 AND kind = 'mark' AND token <= $2 FOR SHARE",
     },
     below: RowStatements {
-        raise: "UPDATE rm_path_fence SET token = $2
-            WHERE path = $1 AND kind = 'below' AND token < $2",
+        raise: postgres_raise!("below"),
         check: "SELECT 1 FROM rm_path_fence
             WHERE path = $1 AND kind = 'below' AND token <= $2 FOR SHARE",
     },
