@@ -51,6 +51,9 @@ const TRIMMED_KEYS: [&str; 5] = [
     "socket-mode",
     "dlm-socket-mode",
 ];
+const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+/// The length from which a misspelled word may have two mistakes instead of one.
+const LONG_WORD_BYTES: usize = 10;
 /// The quotes of shells and word processors.
 const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
 
@@ -62,12 +65,23 @@ pub(super) fn find(settings: &DaemonSettings) -> Vec<String> {
     };
     found.unused_settings();
     found.unused_variables();
+    found.misspelled_variables();
+    found.misspelled_log_level();
     found.relative_paths();
     found.literal_values();
     found.socket_modes();
     found.plain_text_peers();
     found.value_limit();
     found.texts
+}
+
+/// Returns the `known` word of which `word` is a misspelling.
+fn correction<'a>(word: &str, known: &'a [impl AsRef<str>]) -> Option<&'a str> {
+    let mistakes_max = if word.len() < LONG_WORD_BYTES { 1 } else { 2 };
+    let distances = (known.iter().map(AsRef::as_ref))
+        .map(|candidate| (strsim::damerau_levenshtein(word, candidate), candidate));
+    let (mistakes, closest) = distances.min()?;
+    (1..=mistakes_max).contains(&mistakes).then_some(closest)
 }
 
 /// The warnings collected so far.
@@ -138,6 +152,35 @@ impl SettingWarnings<'_> {
         for (name, remedy) in unread.chain(missing) {
             if env::var_os(&name).is_some_and(|value| !value.is_empty()) {
                 self.texts.push(format!("{name} has no effect: {remedy}"));
+            }
+        }
+    }
+
+    /// Reports variables such as `RM_RULE` that resemble the variable of a setting.
+    fn misspelled_variables(&mut self) {
+        let known = DaemonSettings::variables();
+        for (name, _) in env::vars_os().filter(|(_, value)| !value.is_empty()) {
+            if let Some(name) = name.to_str()
+                && name.starts_with("RM_")
+                && let Some(meant) = correction(name, &known)
+            {
+                let text = format!("{name} has no effect: did you mean {meant}?");
+                self.texts.push(text);
+            }
+        }
+    }
+
+    /// Reports a word such as `info.` in the log filter, which reads it as the name of a target.
+    fn misspelled_log_level(&mut self) {
+        let filter = self.settings.args.log.to_ascii_lowercase();
+        for word in filter.split(',').map(str::trim) {
+            let extended = LOG_LEVELS.into_iter().find(|level| {
+                let rest = word.strip_prefix(level);
+                rest.is_some_and(|rest| !rest.is_empty() && !rest.contains('='))
+            });
+            if let Some(level) = correction(word, &LOG_LEVELS).or(extended) {
+                let text = format!("{word:?} is no log level: did you mean {level}?");
+                self.add("log", &text);
             }
         }
     }
