@@ -58,7 +58,7 @@ impl Etcd {
         Self::start_with("https", &flags)
     }
 
-    fn start_with(scheme: &'static str, flags: &[OsString]) -> Option<Self> {
+    pub(crate) fn start_with(scheme: &'static str, flags: &[OsString]) -> Option<Self> {
         if Command::new(program()).arg("--version").output().is_err() {
             assert!(
                 env::var_os("CI").is_none(),

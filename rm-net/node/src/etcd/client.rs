@@ -139,20 +139,20 @@ impl EtcdConnection {
         Ok(read)
     }
 
-    /// Compacts etcd's history up to `revision`, but only if all keys belong to this cluster,
-    /// because other applications may need their history. Returns `true` if it compacted the
-    /// history.
-    pub(super) async fn compact(&self, revision: u64) -> Result<bool, CoordinatorError> {
-        // etcd interprets this range as all keys.
-        let (first, after_last) = (vec![0], vec![0]);
-        let all = self.count(first, after_last).await?.count;
-        if all != self.count(self.keys.begin(), self.keys.end()).await?.count {
-            return Ok(false);
-        }
+    /// Compacts the history of all keys up to `revision`.
+    pub(super) async fn compact(&self, revision: u64) -> Result<(), CoordinatorError> {
         let revision = signed(revision);
         let request = pb::CompactionRequest { revision };
         let _: pb::CompactionResponse = self.call(COMPACT, request).await?;
-        Ok(true)
+        Ok(())
+    }
+
+    /// Returns `true` if all keys in etcd belong to this cluster.
+    pub(super) async fn is_sole_user(&self) -> Result<bool, CoordinatorError> {
+        // etcd interprets this range as all keys.
+        let (first, after_last) = (vec![0], vec![0]);
+        let all = self.count(first, after_last).await?.count;
+        Ok(all == self.count(self.keys.begin(), self.keys.end()).await?.count)
     }
 
     async fn count(

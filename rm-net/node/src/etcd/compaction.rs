@@ -3,16 +3,55 @@
 //! Each member writes its record every second, and etcd keeps every revision until it is compacted.
 //! Without compaction, etcd fills up after a few weeks and rejects writes.
 //!
-//! If all keys in etcd belong to the cluster, one member requests the compaction. If other
-//! applications share the etcd, or the cluster's user lacks the root role, the etcd operator must
-//! set `--auto-compaction-retention=1h`.
+//! One member requests the compaction. A compaction affects all keys, and other applications may
+//! need their history. A shared etcd is therefore compacted only once it is half full, because a full
+//! etcd rejects the writes of all its users. With authentication, a compaction needs the root role.
 
 use std::time::Duration;
 
 use rm_core::time::Time;
 
+use super::client::EtcdConnection;
+use super::health::quota_percent;
+use crate::error::etcd::CoordinatorError;
+
 /// How long history is kept before it is compacted.
 const RETENTION: Duration = Duration::from_secs(60 * 60);
+
+/// The percentage of its quota from which a shared etcd is compacted.
+const SHARED_PERCENT_MIN: i64 = 50;
+
+/// The outcome of a compaction that was due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Compacted {
+    /// All keys belong to the cluster, and their history is compacted.
+    OwnHistory,
+    /// The history of other applications is compacted too.
+    SharedHistory { quota_percent: i64 },
+    /// etcd is shared, and has enough space.
+    Nothing,
+}
+
+/// Compacts etcd's history up to `revision`, unless etcd is shared and less than half full.
+pub(super) async fn compact(
+    connection: &EtcdConnection,
+    revision: u64,
+    assumed_quota: i64,
+) -> Result<Compacted, CoordinatorError> {
+    let compacted = if connection.is_sole_user().await? {
+        Compacted::OwnHistory
+    } else {
+        match quota_percent(&connection.status().await?, assumed_quota) {
+            Some(quota_percent @ SHARED_PERCENT_MIN..) => {
+                Compacted::SharedHistory { quota_percent }
+            }
+            Some(_) | None => return Ok(Compacted::Nothing),
+        }
+    };
+
+    connection.compact(revision).await?;
+    Ok(compacted)
+}
 
 /// The compaction schedule.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,30 +95,52 @@ mod tests_with_etcd {
     use super::*;
     use crate::testing::Etcd;
 
-    #[tokio::test]
-    async fn history_is_compacted_only_if_all_keys_belong_to_the_cluster() {
-        let Some(etcd) = Etcd::start() else { return };
+    const QUOTA: i64 = 2 << 20;
+
+    /// Starts an etcd with a small quota, in which the cluster has written revisions 2 to 4.
+    async fn with_history() -> Option<(Etcd, EtcdConnection)> {
+        let quota = format!("--quota-backend-bytes={QUOTA}");
+        let etcd = Etcd::start_with("http", &[quota.into()])?;
+        for value in ["1", "2", "3"] {
+            etcd.ctl(&["put", "/rm/c/view", value]);
+        }
+
         let config = EtcdConfig::new("c", &etcd.endpoint()).expect("an address");
         let connection = connect_once(&config, &etcd.endpoint(), RETENTION).await;
-        let connection = connection.expect("etcd is running");
-        let put = |key: &str, value: &str| drop(etcd.ctl(&["put", key, value]));
-        for value in ["1", "2", "3"] {
-            put("/rm/c/view", value);
-        }
-        let at = |revision: &str| {
-            let old = format!("--rev={revision}");
-            etcd.ctl(&["get", "/rm/c/view", "--print-value-only", &old])
+        Some((etcd, connection.expect("etcd is running")))
+    }
+
+    /// Returns `true` if etcd refuses to compact `revision`, which is then already compacted.
+    async fn is_compacted(connection: &EtcdConnection, revision: u64) -> bool {
+        connection.compact(revision).await.is_err()
+    }
+
+    #[tokio::test]
+    async fn own_history_is_compacted() {
+        let Some((_etcd, connection)) = with_history().await else {
+            return;
         };
-        assert_eq!(at("2").trim(), "1");
-        put("/another/key", "x");
-        assert!(!connection.compact(4).await.expect("counted"));
-        assert_eq!(at("2").trim(), "1");
-        drop(etcd.ctl(&["del", "/another/key"]));
-        assert!(connection.compact(4).await.expect("compacted"));
-        assert_eq!(at("4").trim(), "3");
-        assert!(
-            connection.compact(3).await.is_err(),
-            "the revision was already compacted"
-        );
+        let compacted = compact(&connection, 4, QUOTA).await.expect("compacted");
+        assert_eq!(compacted, Compacted::OwnHistory);
+        assert!(is_compacted(&connection, 3).await);
+    }
+
+    #[tokio::test]
+    async fn shared_history_is_compacted_only_above_half_of_the_quota() {
+        let Some((etcd, connection)) = with_history().await else {
+            return;
+        };
+        etcd.ctl(&["put", "/another/key", "x"]);
+        let compacted = compact(&connection, 4, QUOTA).await.expect("counted");
+        assert_eq!(compacted, Compacted::Nothing);
+        assert!(!is_compacted(&connection, 2).await);
+
+        let value = "x".repeat(100 << 10);
+        while connection.status().await.expect("a status").db_size < QUOTA / 2 {
+            etcd.ctl_with_input(&["put", "/another/key"], &value);
+        }
+        let compacted = compact(&connection, 4, QUOTA).await.expect("compacted");
+        assert!(matches!(compacted, Compacted::SharedHistory { .. }));
+        assert!(is_compacted(&connection, 3).await);
     }
 }

@@ -16,7 +16,7 @@ const FIXED: &str = "3.5.16";
 /// The timeout for connecting to an endpoint and for each request to it.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// etcd's default database quota in bytes. Versions before 3.6 do not report their quota.
-const QUOTA_DEFAULT: i64 = 2 << 30;
+pub(super) const QUOTA_DEFAULT: i64 = 2 << 30;
 /// A response that takes longer than this causes a warning, because a heartbeat is due every
 /// second.
 const SLOW: Duration = Duration::from_millis(250);
@@ -116,16 +116,24 @@ fn of_status(status: &StatusResponse) -> Vec<String> {
     warnings
 }
 
+/// Returns the percentage of its quota that the database fills, or `None` if etcd has no quota. If
+/// etcd does not report its quota, that quota is `assumed`.
+pub(super) fn quota_percent(status: &StatusResponse, assumed: i64) -> Option<i64> {
+    let quota = match status.db_size_quota {
+        ..0 => return None,
+        0 => assumed,
+        quota => quota,
+    };
+    Some(status.db_size.saturating_mul(100) / quota)
+}
+
 /// Returns a warning if the database has filled 80% of its quota.
 fn quota_warning(status: &StatusResponse) -> Option<String> {
-    let (quota, described) = match status.db_size_quota {
-        // A negative quota is disabled.
-        ..0 => return None,
-        0 => (QUOTA_DEFAULT, "its quota, assuming the default of 2 GiB"),
-        quota => (quota, "its quota"),
+    let percent = quota_percent(status, QUOTA_DEFAULT)?;
+    let described = match status.db_size_quota {
+        0 => "its quota, assuming the default of 2 GiB",
+        _ => "its quota",
     };
-
-    let percent = status.db_size.saturating_mul(100) / quota;
     (percent >= 80).then(|| {
         format!(
             "etcd's database uses {percent} % of {described}, and at 100 % all servers lose \

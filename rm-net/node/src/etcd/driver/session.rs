@@ -13,8 +13,10 @@ use super::{Core, DriverRequest, LOG_TARGET, RequestTag};
 use crate::data_dir::first_epoch;
 use crate::error::etcd::CoordinatorError;
 use crate::etcd::client::{EtcdConnection, stall_limit};
+use crate::etcd::compaction::{Compacted, compact};
 use crate::etcd::dialer::EtcdClient;
 use crate::etcd::generated::WatchResponse;
+use crate::etcd::health::QUOTA_DEFAULT;
 use crate::etcd::mirror::Mirror;
 use crate::sys::task::TaskSet;
 
@@ -25,7 +27,7 @@ const NO_LEASE: i64 = 0;
 pub(super) enum TaskOutcome {
     Answer(u64, Result<Answer, CoordinatorError>),
     KeptAlive(Result<bool, CoordinatorError>),
-    Compacted(Result<bool, CoordinatorError>),
+    Compacted(Result<Compacted, CoordinatorError>),
     DetourWritten(Result<(), CoordinatorError>),
 }
 
@@ -215,8 +217,9 @@ impl EtcdSession {
         let due = core.compaction.due(core.clock.now(), revision);
         if let Some(revision) = due.filter(|_| core.is_first()) {
             let connection = self.connection.clone();
-            self.tasks
-                .spawn(async move { TaskOutcome::Compacted(connection.compact(revision).await) });
+            self.tasks.spawn(async move {
+                TaskOutcome::Compacted(compact(&connection, revision, QUOTA_DEFAULT).await)
+            });
         }
     }
 
@@ -282,6 +285,10 @@ impl EtcdSession {
             }
             TaskOutcome::Compacted(Err(CoordinatorError::Permission { what, .. })) => {
                 tracing::warn!(target: LOG_TARGET, what, "etcd does not let this user compact its history: etcd fills up unless it runs with --auto-compaction-retention=1h");
+                Ok(())
+            }
+            TaskOutcome::Compacted(Ok(Compacted::SharedHistory { quota_percent })) => {
+                tracing::warn!(target: LOG_TARGET, quota_percent, "etcd is half full, so all history that is older than an hour was compacted, including that of other applications");
                 Ok(())
             }
             TaskOutcome::Compacted(outcome) => {
