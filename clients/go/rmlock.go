@@ -774,7 +774,10 @@ var clock = newBootClock()
 
 func newBootClock() *bootClock {
 	c := &bootClock{start: time.Now()}
-	c.uptime, _ = os.Open("/proc/uptime")
+	// The kernel's file has no length. Any other file, such as that of lxcfs, could block a read.
+	if info, err := os.Stat("/proc/uptime"); err == nil && info.Size() == 0 {
+		c.uptime, _ = os.Open("/proc/uptime")
+	}
 	lead, err := c.read()
 	if err != nil {
 		c.uptime = nil

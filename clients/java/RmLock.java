@@ -2,6 +2,7 @@
 
 import java.io.ByteArrayOutputStream;
 import java.io.EOFException;
+import java.io.File;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.net.InetSocketAddress;
@@ -1136,7 +1137,9 @@ public final class RmLock implements AutoCloseable {
 
     BootClock() {
       try {
-        uptime = new RandomAccessFile("/proc/uptime", "r");
+        // The kernel's file has no length. Any other file, such as that of lxcfs, could block a read.
+        File file = new File("/proc/uptime");
+        uptime = file.length() == 0 ? new RandomAccessFile(file, "r") : null;
       } catch (IOException | SecurityException ignored) {
         // Only Linux has this file, and a sandbox can hide it.
       }

@@ -5,7 +5,7 @@
 // API. This file has no dependencies, so you can also copy it. It needs Node.js 18 or later.
 
 const { randomUUID } = require("node:crypto");
-const { openSync, readSync } = require("node:fs");
+const { openSync, readSync, statSync } = require("node:fs");
 const http = require("node:http");
 const { basename } = require("node:path");
 
@@ -512,7 +512,8 @@ class BootClock {
 
   constructor() {
     try {
-      this.#uptime = openSync("/proc/uptime");
+      // The kernel's file has no length. Any other file, such as that of lxcfs, could block a read.
+      if (statSync("/proc/uptime").size === 0) this.#uptime = openSync("/proc/uptime");
     } catch {
       // Only Linux has this file, and a sandbox can hide it.
     }
