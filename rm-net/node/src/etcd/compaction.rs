@@ -102,7 +102,7 @@ mod tests_with_etcd {
         let quota = format!("--quota-backend-bytes={QUOTA}");
         let etcd = Etcd::start_with("http", &[quota.into()])?;
         for value in ["1", "2", "3"] {
-            etcd.ctl(&["put", "/rm/c/view", value]);
+            drop(etcd.ctl(&["put", "/rm/c/view", value]));
         }
 
         let config = EtcdConfig::new("c", &etcd.endpoint()).expect("an address");
@@ -130,14 +130,14 @@ mod tests_with_etcd {
         let Some((etcd, connection)) = with_history().await else {
             return;
         };
-        etcd.ctl(&["put", "/another/key", "x"]);
+        drop(etcd.ctl(&["put", "/another/key", "x"]));
         let compacted = compact(&connection, 4, QUOTA).await.expect("counted");
         assert_eq!(compacted, Compacted::Nothing);
         assert!(!is_compacted(&connection, 2).await);
 
         let value = "x".repeat(100 << 10);
         while connection.status().await.expect("a status").db_size < QUOTA / 2 {
-            etcd.ctl_with_input(&["put", "/another/key"], &value);
+            drop(etcd.ctl_with_input(&["put", "/another/key"], &value));
         }
         let compacted = compact(&connection, 4, QUOTA).await.expect("compacted");
         assert!(matches!(compacted, Compacted::SharedHistory { .. }));
