@@ -90,8 +90,10 @@ impl BorrowerSession {
         if Driver::of(domain).is_held_over(self.peer) {
             return false;
         }
+
+        // This call can also complete a postponed grant.
         Driver::of(domain).return_values();
-        true
+        !Driver::of(domain).is_held_over(self.peer)
     }
 
     /// Ends the lease of the terminated session. Call this before its final packet can be written,
