@@ -6,9 +6,9 @@ use clap::Parser as _;
 use clap::error::{ContextKind, ErrorKind};
 use rm_node::internal::mask_password;
 
-use super::{Rmctl, RmctlCommand};
+use super::{LockArgs, Rmctl, RmctlCommand};
 use crate::io::output::{excerpt, join};
-use crate::report::why::render::shell_word;
+use crate::report::why::render::shell_quoted;
 
 /// Maximum number of words in a corrected line.
 const WORDS_MAX: usize = 32;
@@ -19,11 +19,15 @@ pub(super) fn corrections(error: &clap::Error, words: &[OsString]) -> Option<Str
         return None;
     }
     let rejected = error.get(ContextKind::InvalidArg)?.to_string();
-    let is_second = |&index: &usize| {
-        let word = &words[index];
-        is_bare(word) && word.to_string_lossy() == rejected && has_name(&words[..index])
-    };
-    let (before, rest) = words.split_at((1..words.len()).find(is_second)?);
+    let (index, lock) = (1..words.len())
+        .filter(|&index| is_bare(&words[index]) && words[index].to_string_lossy() == rejected)
+        .find_map(|index| Some((index, lock_with_name(&words[..index])?)))?;
+    if let Some(limit) = mistaken_limit(&lock) {
+        return Some(format!(
+            "-n takes no value; for a limit, use --permits {limit}"
+        ));
+    }
+    let (before, rest) = words.split_at(index);
 
     let separator = OsString::from("--");
     let as_command = before.iter().chain([&separator]).chain(rest);
@@ -44,12 +48,24 @@ fn is_bare(word: &OsString) -> bool {
     !word.as_encoded_bytes().starts_with(b"-")
 }
 
-/// Returns `true` if `words` are a call of `rmctl lock` that has a name, and lacks only its command.
-fn has_name(words: &[OsString]) -> bool {
+/// Parses `words` if they are a call of `rmctl lock` that has a name, and lacks only its command.
+fn lock_with_name(words: &[OsString]) -> Option<LockArgs> {
     let command = ["--", "true"].map(OsString::from);
-    Rmctl::try_parse_from(words.iter().chain(&command)).is_ok_and(
-        |rmctl| matches!(rmctl.command, RmctlCommand::Lock(lock) if !lock.names().is_empty()),
-    )
+    match Rmctl::try_parse_from(words.iter().chain(&command))
+        .ok()?
+        .command
+    {
+        RmctlCommand::Lock(lock) if !lock.names().is_empty() => Some(lock),
+        _ => None,
+    }
+}
+
+/// Returns the number in `-n 3 NAME`, which is a name here, but a limit in `consul lock`.
+fn mistaken_limit(lock: &LockArgs) -> Option<u64> {
+    match &lock.names()[..] {
+        [name] if lock.wanted.nonblock && !lock.file => name.to_str()?.parse().ok(),
+        _ => None,
+    }
 }
 
 /// Formats a command line for a shell.
@@ -57,7 +73,7 @@ fn line<'a>(words: impl Iterator<Item = &'a OsString>) -> String {
     let mut arguments = words.skip(1);
     let shown = arguments.by_ref().take(WORDS_MAX).map(|word| {
         let text = excerpt(&mask_password(&word.to_string_lossy()));
-        shell_word(text.as_bytes())
+        shell_quoted(text.as_bytes())
     });
     let shown = join(shown, " ");
     match arguments.next() {

@@ -88,7 +88,7 @@ fn duplicate_file_is_locked_once() {
     let (folder, path) = file();
     let again = folder.path().join(".").join("job");
     let again = again.to_str().expect("text");
-    let flags = ["-w", "10", again];
+    let flags = ["-w", "10", "--name", again];
     for _ in ["the file is created", "the file exists"] {
         let done = finish(lock(&flags, &path, &["true"]));
         assert_eq!(code(&done), Some(0), "{}", stderr(&done));
@@ -101,7 +101,7 @@ fn hard_links_are_locked_once() {
     let link = folder.path().join("link");
     std::fs::write(&path, "").expect("written");
     std::fs::hard_link(&path, &link).expect("linked");
-    let flags = ["-n", link.to_str().expect("text")];
+    let flags = ["-n", "--name", link.to_str().expect("text")];
     assert_eq!(code(&finish(lock(&flags, &path, &["true"]))), Some(0));
 }
 

@@ -88,7 +88,7 @@ fn the_same_files_can_be_locked() {
             r#"n=$(printf 'a\n\377'); $L "$n" $S $STATE "$n""#,
             "exclusive 0",
         ),
-        ("$L -- -f $S $STATE ./-f", "exclusive 0"),
+        ("$L ./-f $S $STATE ./-f", "exclusive 0"),
         ("$L 9 $S $STATE 9", "exclusive 0"),
     ]);
 }

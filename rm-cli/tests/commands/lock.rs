@@ -203,7 +203,8 @@ fn environment_has_lock_mode_and_increasing_fencing_token() {
 fn multiple_locks_are_sorted_deduplicated_and_listed_one_per_line() {
     let daemon = Daemon::start();
     let script = "echo \"$RM_LOCK\"; echo \"$RM_FENCE\" | wc -l";
-    let output = daemon.run(&["lock", "b", "a", "b", "c", "--", "sh", "-c", script]);
+    let names = ["lock", "b", "--name=a", "--name=b", "--name=c"];
+    let output = daemon.run(&[&names[..], &["--", "sh", "-c", script]].concat());
     let text = stdout(&output);
     let words: Vec<_> = text.split_whitespace().collect();
     assert_eq!(words, ["a", "b", "c", "3"]);
@@ -213,7 +214,7 @@ fn multiple_locks_are_sorted_deduplicated_and_listed_one_per_line() {
 fn no_lock_stays_held_if_one_of_several_is_busy() {
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["b"], "read line");
-    let output = daemon.run(&["lock", "-n", "a", "b", "--", "true"]);
+    let output = daemon.run(&["lock", "-n", "a", "--name=b", "--", "true"]);
     assert_eq!(code(&output), Some(1));
     let output = daemon.run(&["lock", "-n", "a", "--", "true"]);
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));

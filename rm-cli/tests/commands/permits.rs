@@ -98,7 +98,8 @@ fn invalid_use_of_permits_is_a_usage_error() {
 }
 
 #[test]
-fn numeric_name_causes_no_hint_in_a_script() {
+fn number_after_nonblock_causes_a_hint_about_permits() {
     let output = Daemon::start().run(&["lock", "-n", "3", "deploy", "--", "true"]);
-    assert_eq!(stderr(&output), "");
+    assert_eq!(output.status.code(), Some(64));
+    assert!(stderr(&output).contains("--permits 3"));
 }

@@ -9,7 +9,7 @@ use rm_core::resource::ResourceType as _;
 use rm_net::testing::Etcd;
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::cluster::{DaemonCluster, start_member, until_members};
-use rm_test_support::cli::{Daemon, RMD, objects, rmctl};
+use rm_test_support::cli::{Daemon, RMD, named, objects, rmctl};
 use rm_test_support::process::{Running, code, finish, program, stderr, stdout};
 use rm_test_support::wait::wait_until;
 use rm_types::PathType;
@@ -86,8 +86,7 @@ fn failover_withholds_only_the_locks_of_a_killed_client_and_names_that_client() 
 
     let survivor = &cluster.servers[0];
     until_members(survivor, 2);
-    let mut args = vec!["lock"];
-    args.extend(unused.iter().map(String::as_str).chain(["--", "true"]));
+    let args = [&["lock"], &named(&unused)[..], &["--", "true"]].concat();
     assert_eq!(code(&survivor.run(&args)), Some(0));
 
     // The server is still waiting for the holder, so the unused locks did not wait for its lease.
@@ -457,11 +456,7 @@ fn start_for_successors() -> Option<DaemonCluster> {
     // New members may have to wait for leases granted by earlier members to expire. Until then,
     // they do not know all debtors.
     let first: Vec<_> = (0..24).map(|number| format!("first/{number}")).collect();
-    let args: Vec<_> = ["lock"]
-        .into_iter()
-        .chain(first.iter().map(String::as_str))
-        .chain(["--", "true"])
-        .collect();
+    let args = [&["lock"], &named(&first)[..], &["--", "true"]].concat();
     assert_eq!(code(&cluster.servers[0].run(&args)), Some(0));
     Some(cluster)
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::cluster::{DaemonCluster, start_member, until_members};
-use rm_test_support::cli::{Daemon, http};
+use rm_test_support::cli::{Daemon, http, named};
 use rm_test_support::net::connect_with;
 use rm_test_support::process::{Running, code, stdout};
 use rm_test_support::proxy::{Cable, Proxy};
@@ -134,7 +134,8 @@ fn stopping_agent_finishes_its_claims_for_its_successor() {
     let mut agent = Agent::with(&cluster.servers[0], &["--drain-timeout=0"]);
     let names: Vec<_> = (0..64).map(|number| format!("x{number}")).collect();
     let mut job = agent.rmctl(&["lock"]);
-    job.args(&names).args(["--", "sh", "-c", "echo in; cat"]);
+    job.args(named(&names))
+        .args(["--", "sh", "-c", "echo in; cat"]);
     let mut job = Running::start(job);
     assert_eq!(job.lines.next().as_deref(), Some("in"));
 

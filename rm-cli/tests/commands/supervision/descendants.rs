@@ -80,7 +80,7 @@ fn work_in_another_group_is_dead_before_the_next_grant() {
         assert!(is_granted(&server, "20", &[]), "{script}");
         assert!(!is_alive(&work), "{script}");
         // The nested keeper was spared, and has made its own proof.
-        assert!(is_granted(&server, "20", &["y"]), "{script}");
+        assert!(is_granted(&server, "20", &["--name=y"]), "{script}");
         holder.end();
     }
 }
@@ -247,7 +247,7 @@ fn a_suspended_rmctl_obeys_on_lost() {
         };
         let mut term = run(&["lock", "--lease=2s", "--on-lost", "term", "x"]);
         let mut notify = run(&["lock", "--lease=2s", "--on-lost", "notify", "y"]);
-        assert!(is_granted(&server, "20", &["y"]));
+        assert!(is_granted(&server, "20", &["--name=y"]));
         assert_eq!(term.lines.next().as_deref(), Some("term"));
         assert_echoes(&mut term);
         assert_echoes(&mut notify);

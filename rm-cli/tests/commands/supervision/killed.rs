@@ -71,7 +71,7 @@ pub(crate) fn is_granted(server: &Daemon, wait: &str, flags: &[&str]) -> bool {
 /// Starts a command that has acquired `x` and waits for `y`. Also returns the holder of `y`.
 fn start_waiter(server: &Daemon, flags: &[&str]) -> (Running, Running) {
     let blocker = server.hold(&["y"], "read line");
-    let args = [&["lock"], flags, &["x", "y", "--", "true"]].concat();
+    let args = [&["lock"], flags, &["x", "--name=y", "--", "true"]].concat();
     let waiter = Running::start(server.rmctl(&args));
     wait_until("the request waits", || {
         stdout(&server.run(&["show", "y"])).contains("waits")
@@ -188,7 +188,7 @@ fn suspended_waiter_loses_its_locks_and_does_not_start_its_command() {
     let (mut waiter, mut blocker) = start_waiter(&server, &["--lease=2s"]);
     waiter.signal(Signal::STOP);
     blocker.close_stdin();
-    assert!(is_granted(&server, "20", &["y"]));
+    assert!(is_granted(&server, "20", &["--name=y"]));
 
     waiter.signal(Signal::CONT);
     assert_eq!(waiter.end().code(), Some(75));
@@ -234,7 +234,7 @@ fn short_lease_frees_the_lock_over_tcp() {
     for args in holders {
         start(&server, args).0.signal(Signal::KILL);
     }
-    assert!(is_granted(&server, "20", &["y", "z"]));
+    assert!(is_granted(&server, "20", &["--name=y", "--name=z"]));
 }
 
 #[test]

@@ -150,15 +150,16 @@ fn a_valid_lock_is_kept_for_a_process_that_cannot_be_killed() {
     let assert_kept = |end: fn(&Daemon, &Running)| {
         let (server, _dir) = local_server();
         let script = format!("{UNKILLABLE}; true");
-        let Some((mut holder, _)) = start_without_cap_kill(&server, &["x", "y"], &script) else {
+        let Some((mut holder, _)) = start_without_cap_kill(&server, &["x", "--name=y"], &script)
+        else {
             return;
         };
 
         end(&server, &holder);
         assert!(holder.errors.find("cannot stop").is_some());
-        assert!(!is_granted(&server, "0.3", &["y"]));
+        assert!(!is_granted(&server, "0.3", &["--name=y"]));
         holder.close_stdin();
-        assert!(is_granted(&server, "20", &["y"]));
+        assert!(is_granted(&server, "20", &["--name=y"]));
     };
     std::thread::scope(|scope| {
         scope.spawn(|| assert_kept(|_, holder| holder.signal(Signal::KILL)));

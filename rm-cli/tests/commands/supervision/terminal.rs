@@ -207,10 +207,3 @@ fn ctrl_c_reaches_a_caller_that_is_the_first_process_of_a_container() {
     person.types(CTRL_C);
     assert_eq!(person.code(), Some(9));
 }
-
-#[test]
-fn number_after_nonblock_causes_a_hint_about_permits() {
-    let daemon = Daemon::start();
-    let person = TerminalUser::runs(&daemon, &[&RMCTL, "lock", "-n", "3", "x", "--", "true"]);
-    assert!(person.sees("--permits 3"));
-}

@@ -31,7 +31,7 @@ const TYPES: [&str; 5] = [
 const REFUSED_COMMANDS: [&str; 10] = [
     "lock -n -s vault/pay/ann -- true",
     "lock -n --mode=cr vault/pay/ann -- true",
-    "lock -n open vault/pay/ann -- true",
+    "lock -n open --name=vault/pay/ann -- true",
     "lock -n --type=path vault/pay -- true",
     "lock -n --type=path vault -- true",
     "lock -n --type=path -s vault -- true",

@@ -152,7 +152,7 @@ impl Daemon {
     /// Starts `rmctl lock LOCK.. -- sh -c SCRIPT`, and waits until the lock is held.
     pub fn hold(&self, lock: &[&str], script: &str) -> Running {
         let mut args = vec!["lock"];
-        args.extend_from_slice(lock);
+        args.extend(named(lock));
         let script = format!("echo in; {script}");
         args.extend_from_slice(&["--", "sh", "-c", &script]);
         let running = Running::start(self.rmctl(&args));
@@ -224,4 +224,17 @@ pub fn objects(output: &Output) -> Vec<Value> {
     lines
         .map(|line| serde_json::from_str(line).expect("an object"))
         .collect()
+}
+
+/// Inserts the flag `--name` of `rmctl lock` between any two words that are not flags.
+pub fn named(words: &[impl AsRef<str>]) -> Vec<&str> {
+    let mut args: Vec<&str> = Vec::new();
+    for word in words.iter().map(AsRef::as_ref) {
+        let follows_a_value = args.last().is_some_and(|last| !last.starts_with('-'));
+        if follows_a_value && !word.starts_with('-') {
+            args.push("--name");
+        }
+        args.push(word);
+    }
+    args
 }
