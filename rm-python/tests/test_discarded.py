@@ -11,6 +11,9 @@ import pytest
 import rmlock
 from processes import DEADLINE, finish, is_granted, python, until
 
+# `test_locks.py` checks this warning.
+pytestmark = pytest.mark.filterwarnings("ignore:the guard for .* is held until:ResourceWarning")
+
 Script = Callable[..., Any]
 Kind = Callable[..., rmlock.Request | rmlock.GroupRequest]
 
@@ -108,7 +111,7 @@ def test_lock_is_held_until_close(
 
 def test_lock_outlives_its_client_object(script: Script, other: rmlock.RwLock) -> None:
     code = "lock.write().acquire(); del lock, client; gc.collect(); print('held'); sys.stdin.read()"
-    with script(code, before="import gc") as child:
+    with script(code, before="import gc, logging; logging.disable()") as child:
         assert child.stdout.readline() == "held\n"
         assert not is_granted(other.write)
         assert finish(child) == ""
@@ -155,6 +158,7 @@ def test_forked_child_does_not_release_the_lock(script: Script, other: rmlock.Rw
         print(os.wait()[1])
         sys.stdin.read()
     """
-    with script(code, before="import warnings; warnings.simplefilter('ignore')") as parent:
+    before = "import logging, warnings; logging.disable(); warnings.simplefilter('ignore')"
+    with script(code, before=before) as parent:
         assert parent.stdout.readline() == "0\n"
         assert not is_granted(other.write)
