@@ -8,13 +8,13 @@ use rm_node::internal::mask_password;
 
 use super::{LockArgs, Rmctl, RmctlCommand};
 use crate::io::output::{excerpt, join};
-use crate::report::why::render::shell_quoted;
+use crate::io::shell::shell_quoted;
 
 /// Maximum number of words in a corrected line.
 const WORDS_MAX: usize = 32;
 
 /// Returns both corrections of the command line `words`, if `error` is about a second bare word.
-pub(super) fn corrections(error: &clap::Error, words: &[OsString]) -> Option<String> {
+pub(crate) fn corrections(error: &clap::Error, words: &[OsString]) -> Option<String> {
     if error.kind() != ErrorKind::UnknownArgument {
         return None;
     }

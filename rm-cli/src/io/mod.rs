@@ -5,6 +5,7 @@ pub(crate) mod exit;
 pub(crate) mod inherited;
 pub(crate) mod output;
 pub(crate) mod runtime;
+pub(crate) mod shell;
 pub(crate) mod signals;
 pub(crate) mod stdin;
 pub(crate) mod text_file;

@@ -12,12 +12,14 @@ use std::time::Duration;
 use rm_core::time::Time;
 
 use super::client::EtcdConnection;
-use super::health::quota_percent;
+use super::generated::StatusResponse;
 use crate::error::etcd::CoordinatorError;
 
 /// How long history is kept before it is compacted.
 const RETENTION: Duration = Duration::from_secs(60 * 60);
 
+/// etcd's default database quota in bytes. Versions before 3.6 do not report their quota.
+pub(super) const QUOTA_DEFAULT: i64 = 2 << 30;
 /// The percentage of its quota from which a shared etcd is compacted.
 const SHARED_PERCENT_MIN: i64 = 50;
 
@@ -51,6 +53,17 @@ pub(super) async fn compact(
 
     connection.compact(revision).await?;
     Ok(compacted)
+}
+
+/// Returns the percentage of its quota that the database fills, or `None` if etcd has no quota. If
+/// etcd does not report its quota, that quota is `assumed`.
+pub(super) fn quota_percent(status: &StatusResponse, assumed: i64) -> Option<i64> {
+    let quota = match status.db_size_quota {
+        ..0 => return None,
+        0 => assumed,
+        quota => quota,
+    };
+    Some(status.db_size.saturating_mul(100) / quota)
 }
 
 /// The compaction schedule.

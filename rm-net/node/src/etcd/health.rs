@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::client::EtcdConnection;
+use super::compaction::{QUOTA_DEFAULT, quota_percent};
 use super::config::EtcdConfig;
 use super::dialer::{connect_once, find_outlier};
 use super::driver::EtcdCoordinator;
@@ -15,8 +16,6 @@ use crate::error::etcd::CoordinatorError;
 const FIXED: &str = "3.5.16";
 /// The timeout for connecting to an endpoint and for each request to it.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// etcd's default database quota in bytes. Versions before 3.6 do not report their quota.
-pub(super) const QUOTA_DEFAULT: i64 = 2 << 30;
 /// A response that takes longer than this causes a warning, because a heartbeat is due every
 /// second.
 const SLOW: Duration = Duration::from_millis(250);
@@ -114,17 +113,6 @@ fn of_status(status: &StatusResponse) -> Vec<String> {
     warnings.extend(errors.map(|error| format!("etcd reports: {error}")));
     warnings.extend(quota_warning(status));
     warnings
-}
-
-/// Returns the percentage of its quota that the database fills, or `None` if etcd has no quota. If
-/// etcd does not report its quota, that quota is `assumed`.
-pub(super) fn quota_percent(status: &StatusResponse, assumed: i64) -> Option<i64> {
-    let quota = match status.db_size_quota {
-        ..0 => return None,
-        0 => assumed,
-        quota => quota,
-    };
-    Some(status.db_size.saturating_mul(100) / quota)
 }
 
 /// Returns a warning if the database has filled 80% of its quota.

@@ -13,10 +13,9 @@ use super::{Core, DriverRequest, LOG_TARGET, RequestTag};
 use crate::data_dir::first_epoch;
 use crate::error::etcd::CoordinatorError;
 use crate::etcd::client::{EtcdConnection, stall_limit};
-use crate::etcd::compaction::{Compacted, compact};
+use crate::etcd::compaction::{Compacted, QUOTA_DEFAULT, compact};
 use crate::etcd::dialer::EtcdClient;
 use crate::etcd::generated::WatchResponse;
-use crate::etcd::health::QUOTA_DEFAULT;
 use crate::etcd::mirror::Mirror;
 use crate::sys::task::TaskSet;
 
