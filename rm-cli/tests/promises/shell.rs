@@ -36,7 +36,16 @@ fn the_command_does_not_start_if_one_of_its_locks_was_lost_during_the_wait() {
     for (mode, resource_type) in [(&["-x"][..], "rw-lock"), (&["--mode", "ex"], "dlm")] {
         let server = Daemon::start();
         let mut blocker = server.hold(&[mode, &["b"]].concat(), "read line");
-        let rest = ["--on-lost", "notify", "a", "b", "--", "echo", "ran"];
+        let rest = [
+            "--on-lost",
+            "notify",
+            "a",
+            "--name",
+            "b",
+            "--",
+            "echo",
+            "ran",
+        ];
         let mut waiter = Running::start(server.rmctl(&[&["lock"], mode, &rest].concat()));
         wait_for_waiter(&server, "b");
 
