@@ -1,31 +1,109 @@
-//! The advice for a second bare word in `rmctl lock`, which may be a command or another name.
+//! Refuses a command line in which the words of a command that lacks its `--` could be read as
+//! names or flags of `rmctl`.
+//!
+//! Once `rmctl lock` has a name, a further bare word may be a command or another name. A request for
+//! help after a name may be the command's flag `-h`, and must not succeed in place of that command.
 
 use std::ffi::OsString;
 
-use clap::Parser as _;
-use clap::error::{ContextKind, ErrorKind};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{ArgMatches, FromArgMatches as _};
 use rm_node::internal::mask_password;
 
-use super::{LockArgs, Rmctl, RmctlCommand};
+use super::parse::definition;
+use super::{LockArgs, OpCommand, Rmctl, RmctlCommand};
 use crate::io::output::{excerpt, join};
 use crate::io::shell::shell_quoted;
 
 /// Maximum number of words in a corrected line.
 const WORDS_MAX: usize = 32;
+/// Maximum number of prefixes of a command line that are parsed.
+const PREFIXES_MAX: usize = 128;
 
-/// Returns both corrections of the command line `words`, if `error` is about a second bare word.
-pub(crate) fn corrections(error: &clap::Error, words: &[OsString]) -> Option<String> {
-    if error.kind() != ErrorKind::UnknownArgument {
-        return None;
+/// The reason why a command line is not run.
+#[derive(Debug)]
+pub(super) struct Refusal {
+    pub(super) error: clap::Error,
+    pub(super) advice: Option<String>,
+}
+
+impl From<clap::Error> for Refusal {
+    fn from(error: clap::Error) -> Self {
+        let advice = None;
+        Self { error, advice }
     }
-    let rejected = error.get(ContextKind::InvalidArg)?.to_string();
-    let (index, lock) = (1..words.len())
-        .filter(|&index| is_bare(&words[index]) && words[index].to_string_lossy() == rejected)
-        .find_map(|index| Some((index, lock_with_name(&words[..index])?)))?;
-    if let Some(limit) = mistaken_limit(&lock) {
-        return Some(format!(
-            "-n takes no value; for a limit, use --permits {limit}"
-        ));
+}
+
+/// Parses the command line `words`.
+pub(super) fn parse_unambiguous(words: &[OsString]) -> Result<Rmctl, Refusal> {
+    let error = match definition().try_get_matches_from(words) {
+        Ok(matches) => match bare_word_after_name_flag(&matches) {
+            Some(word) => unexpected(word),
+            None => return Ok(Rmctl::from_arg_matches(&matches)?),
+        },
+        Err(error) => error,
+    };
+
+    let mut has_name = false;
+    for (length, call) in named_prefixes(words) {
+        has_name = true;
+        if let RmctlCommand::Lock(lock) = call
+            && is_bare(&words[length])
+        {
+            return Err(Refusal {
+                error: unexpected(&words[length]),
+                advice: Some(corrections(&lock, words, length)),
+            });
+        }
+    }
+
+    if has_name && error.kind() == ErrorKind::DisplayHelp {
+        let text = "-h and --help cannot follow a name\n";
+        return Err(Refusal {
+            error: clap::Error::raw(ErrorKind::UnknownArgument, text),
+            advice: Some("put -- before the command; for help, omit the name".into()),
+        });
+    }
+    Err(error.into())
+}
+
+/// Returns the bare name of `rmctl lock`, if `--name` precedes it.
+fn bare_word_after_name_flag(matches: &ArgMatches) -> Option<&OsString> {
+    let lock = matches.subcommand_matches("lock")?;
+    let follows_flag = lock.index_of("name")? > lock.index_of("more_names")?;
+    lock.get_one("name").filter(|_| follows_flag)
+}
+
+/// Returns the length and the meaning of each proper prefix of `words` that has a name, and lacks
+/// only its command.
+fn named_prefixes(words: &[OsString]) -> impl Iterator<Item = (usize, RmctlCommand)> {
+    let command = ["--", "true"].map(OsString::from);
+    let lengths = (1..words.len()).take_while(|&length| words[length] != "--");
+
+    lengths.take(PREFIXES_MAX).filter_map(move |length| {
+        let matches = definition().try_get_matches_from(words[..length].iter().chain(&command));
+        let call = Rmctl::from_arg_matches(&matches.ok()?).ok()?.command;
+        let has_name = match &call {
+            RmctlCommand::Lock(lock) => !lock.names().is_empty(),
+            RmctlCommand::Op(OpCommand::Run(_)) => true,
+            _ => false,
+        };
+        has_name.then_some((length, call))
+    })
+}
+
+/// Returns clap's error for an unexpected `word`.
+fn unexpected(word: &OsString) -> clap::Error {
+    let mut error = clap::Error::new(ErrorKind::UnknownArgument).with_cmd(&definition());
+    let word = ContextValue::String(word.to_string_lossy().into_owned());
+    error.insert(ContextKind::InvalidArg, word);
+    error
+}
+
+/// Returns both corrections of `words`, in which the bare word at `index` follows the call `lock`.
+fn corrections(lock: &LockArgs, words: &[OsString], index: usize) -> String {
+    if let Some(limit) = mistaken_limit(lock) {
+        return format!("-n takes no value; for a limit, use --permits {limit}");
     }
     let (before, rest) = words.split_at(index);
 
@@ -37,27 +115,15 @@ pub(crate) fn corrections(error: &clap::Error, words: &[OsString]) -> Option<Str
     let named = names.iter().flat_map(|name| [&flag, name]);
     let as_names = before.iter().chain(named).chain(after);
 
-    Some(format!(
+    format!(
         "'rmctl lock' takes one name before --\n  to run a command:  {}\n  for several locks: {}",
         line(as_command),
         line(as_names),
-    ))
+    )
 }
 
 fn is_bare(word: &OsString) -> bool {
     !word.as_encoded_bytes().starts_with(b"-")
-}
-
-/// Parses `words` if they are a call of `rmctl lock` that has a name, and lacks only its command.
-fn lock_with_name(words: &[OsString]) -> Option<LockArgs> {
-    let command = ["--", "true"].map(OsString::from);
-    match Rmctl::try_parse_from(words.iter().chain(&command))
-        .ok()?
-        .command
-    {
-        RmctlCommand::Lock(lock) if !lock.names().is_empty() => Some(lock),
-        _ => None,
-    }
 }
 
 /// Returns the number in `-n 3 NAME`, which is a name here, but a limit in `consul lock`.
@@ -88,8 +154,7 @@ mod tests {
 
     fn advice(line: &str) -> Option<Vec<String>> {
         let words = Vec::from_iter(line.split(' ').map(OsString::from));
-        let error = Rmctl::try_parse_from(&words).unwrap_err();
-        let text = corrections(&error, &words)?;
+        let text = parse_unambiguous(&words).unwrap_err().advice?;
         let lines = text.lines().filter_map(|line| line.split_once(": "));
         Some(lines.map(|(_, line)| line.trim().to_owned()).collect())
     }

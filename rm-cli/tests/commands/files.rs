@@ -25,7 +25,7 @@ fn file() -> (TempDir, PathBuf) {
 
 fn lock(flags: &[&str], path: &Path, command: &[&str]) -> Command {
     let path = path.to_str().expect("text");
-    rmctl(&[&["lock", "--file"], flags, &[path, "--"], command].concat())
+    rmctl(&[&["lock", "--file", path], flags, &["--"], command].concat())
 }
 
 #[test]

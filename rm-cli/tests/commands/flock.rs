@@ -1,7 +1,8 @@
 //! Differential tests that run the same scripts with `flock(1)` and with `rmctl lock --file`.
 //!
-//! In a script, `$L` is the program under test and `$S` is its separator before a command. The
-//! result of a script is its output, followed by its exit code.
+//! In a script, `$L` is the program under test and `$S` is its separator before a command. `$N`
+//! precedes a name that starts with a dash. The result of a script is its output, followed by its
+//! exit code.
 
 use std::path::Path;
 use std::process::Command;
@@ -17,6 +18,7 @@ const PRELUDE: &str = r#"
     hold() { exec 8>>f; flock "$1" 8; }
     blocked() { until grep -q -- "->.*:$(stat -c %i f) " /proc/locks; do :; done; }
     PLAIN=; [ "$(id -u)" != 0 ] || PLAIN="setpriv --bounding-set -all --inh-caps -all"
+    N=--name=; [ "$L" != flock ] || N="-- "
 "#;
 
 /// The values of `$L` and `$S`.
@@ -89,6 +91,7 @@ fn the_same_files_can_be_locked() {
             "exclusive 0",
         ),
         ("$L ./-f $S $STATE ./-f", "exclusive 0"),
+        ("$L $N-f $S $STATE ./-f", "exclusive 0"),
         ("$L 9 $S $STATE 9", "exclusive 0"),
     ]);
 }
@@ -250,6 +253,7 @@ fn differences_are_those_in_the_manual() {
         ("$L --excl f $S true", "0", "64"),
         ("$L -w 99999999 f $S true", "0", "64"),
         ("$L -u f $S true", "0", "64"),
+        ("$L -- -f $S true", "0", "64"),
         ("$L -F -o f $S true", "64", "0"),
         (
             "mkfifo p; $L f -c 'setsid -f cat p'; $STATE f; : >p",

@@ -64,7 +64,7 @@ pub(crate) fn suspend_past_the_keeper(front: &str) -> fs::File {
 }
 
 pub(crate) fn is_granted(server: &Daemon, wait: &str, flags: &[&str]) -> bool {
-    let args = [&["lock", "-w", wait], flags, &["x", "--", "true"]];
+    let args = [&["lock", "-w", wait, "x"], flags, &["--", "true"]];
     server.run(&args.concat()).status.success()
 }
 

@@ -165,7 +165,8 @@ impl Deployment {
             "--wait",
             "120",
         ]);
-        command.args(names).arg("--");
+        command.args(names.iter().map(|name| format!("--name={name}")));
+        command.arg("--");
         Ok(command)
     }
 

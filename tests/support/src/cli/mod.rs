@@ -226,15 +226,25 @@ pub fn objects(output: &Output) -> Vec<Value> {
         .collect()
 }
 
-/// Inserts the flag `--name` of `rmctl lock` between any two words that are not flags.
+/// Inserts the flag `--name` of `rmctl lock` before each name in `words` except the first.
 pub fn named(words: &[impl AsRef<str>]) -> Vec<&str> {
-    let mut args: Vec<&str> = Vec::new();
-    for word in words.iter().map(AsRef::as_ref) {
-        let follows_a_value = args.last().is_some_and(|last| !last.starts_with('-'));
-        if follows_a_value && !word.starts_with('-') {
+    const FLAGS_WITH_VALUE: &str =
+        "-E -m -w --label --lease --min-hold --mode --name --on-lost --permits --type --wait";
+
+    let mut args = Vec::new();
+    let mut has_name = false;
+    let mut words = words.iter().map(AsRef::as_ref);
+    while let Some(word) = words.next() {
+        let is_name = !word.starts_with('-');
+        if is_name && has_name {
             args.push("--name");
         }
+        has_name |= is_name || word.starts_with("--name");
+
         args.push(word);
+        if FLAGS_WITH_VALUE.split(' ').any(|flag| flag == word) {
+            args.extend(words.next());
+        }
     }
     args
 }
