@@ -6,6 +6,7 @@ use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 
 use super::descendants::{PLAIN, STUBBORN, is_alive, revoke, signal, start};
+use super::sessions::is_permitted;
 
 const BACKGROUND: &str = r#"sh -c "$WORK" &"#;
 /// Like [`PLAIN`], but it does not keep the output of `rmctl` open.
@@ -70,6 +71,55 @@ fn the_lock_is_kept_for_a_job_in_another_group_or_session() {
 }
 
 #[test]
+fn the_lock_is_kept_for_a_background_job_in_a_session_whose_leader_has_exited() {
+    let assert_kept = |wrapper: &str| {
+        if !is_permitted(&format!("{wrapper} true")) {
+            return;
+        }
+        let server = Daemon::start();
+        let script = format!(r#"exec {wrapper} 'trap "" HUP; sh -c "$WORK" >&3 &' 3>&1"#);
+        let (mut holder, job) = outlive(&server, &["lock", "x"], &script, PLAIN);
+        signal(&job, Signal::KILL);
+        assert_eq!(holder.end().code(), Some(0), "{wrapper}");
+    };
+    std::thread::scope(|scope| {
+        for wrapper in [
+            "setsid sh -c",
+            "setsid -fw sh -c",
+            "su daemon -s /bin/sh -c",
+            "runuser daemon -s /bin/sh -c",
+            "script -q /dev/null -c",
+        ] {
+            scope.spawn(move || assert_kept(wrapper));
+        }
+    });
+}
+
+#[test]
+fn a_daemon_that_closes_its_descriptors_is_recognized_next_to_a_background_job() {
+    // Like `start-stop-daemon`, the parent waits for the session's leader.
+    let daemon = "import os, time
+if os.fork():
+    os.wait()
+else:
+    os.setsid()
+    if not os.fork():
+        print(os.getpid(), flush=True)
+        os.closerange(0, 1024)
+        time.sleep(600)";
+    let server = Daemon::start();
+    let script = r#"python3 -c "$WORK"; setsid -fw sh -c 'sleep 600 & echo $!'"#;
+    let (mut holder, daemon) = start(&server, &["lock", "--verbose", "x"], script, daemon);
+    let job = holder.lines.next().expect("the job starts");
+    assert!(holder.errors.find("is a daemon").is_some());
+
+    signal(&job, Signal::KILL);
+    assert_eq!(holder.end().code(), Some(0));
+    assert!(is_alive(&daemon));
+    signal(&daemon, Signal::KILL);
+}
+
+#[test]
 fn close_releases_the_lock_when_the_command_exits() {
     for_each_call(|server, call| {
         let (mut holder, job) = start(server, &[call, &["-o"]].concat(), BACKGROUND, QUIET);
@@ -86,6 +136,8 @@ fn a_daemon_does_not_keep_the_lock() {
         for (script, exit) in [
             (r#"setsid -f sh -c "$WORK""#, 0),
             (r#"setsid -f sh -c "$WORK"; exit 7"#, 7),
+            (r#"exec setsid -f sh -c "$WORK""#, 0),
+            (r#"setsid -f sh -c 'sh -c "$WORK" &'"#, 0),
             (r#"(sleep 0.1; setsid -f sh -c "$WORK") &"#, 0),
         ] {
             let (mut holder, daemon) = start(server, call, script, QUIET);

@@ -7,13 +7,14 @@ use rm_test_support::process::{Running, program};
 use rustix::process::Signal;
 
 use super::descendants::{parent_of, signal};
+use super::sessions::is_permitted;
 
-/// Prints its process ID, and then the name of each signal. SIGUSR2 ends it.
+/// Prints its process ID in `/proc`, and then the name of each signal. SIGUSR2 ends it.
 const JOB: &str = r#"
 import os, signal
 awaited = [signal.SIGHUP, signal.SIGUSR2, signal.SIGTERM]
 signal.pthread_sigmask(signal.SIG_BLOCK, awaited)
-print(os.getpid(), flush=True)
+print(os.readlink("/proc/self"), flush=True)
 while (got := signal.sigwait(awaited)) != signal.SIGUSR2:
     print(got.name, flush=True)
 while pending := signal.sigtimedwait(awaited, 0):
@@ -89,6 +90,28 @@ fn a_signal_to_every_process_reaches_the_command_once() {
         }
         scope.spawn(|| assert_once(PLAIN, Signal::HUP, "SIGHUP"));
     });
+}
+
+#[test]
+fn a_signal_from_outside_the_pid_namespace_reaches_the_command_once() {
+    if !is_permitted("unshare --pid --fork true") {
+        return;
+    }
+    let script = r#"exec unshare --pid --kill-child "$RMCTL" lock x -- python3 -c "$JOB""#;
+    let mut service = Service::start(script);
+
+    // The job reports its own signal first, so a duplicate cannot merge with it.
+    let [_, front, keeper, job] = &service.processes[..] else {
+        panic!("{:?}", service.processes);
+    };
+    signal(job, Signal::TERM);
+    assert_eq!(service.main.lines.next().as_deref(), Some("SIGTERM"));
+    signal(keeper, Signal::TERM);
+    signal(front, Signal::TERM);
+
+    signal(front, Signal::USR2);
+    assert_eq!(service.main.lines.next(), None);
+    service.main.end();
 }
 
 #[test]

@@ -25,9 +25,34 @@ pub(crate) fn is_permitted(script: &str) -> bool {
 }
 
 #[test]
+fn setsid_as_the_command_returns_the_status_of_its_job() {
+    let server = Daemon::start();
+    for command in [
+        &["--", "setsid", "sh", "-c", "exit 3"][..],
+        &["--", "nice", "setsid", "sh", "-c", "exit 3"],
+        &["-c", "exec setsid sh -c 'exit 3'"],
+    ] {
+        let output = server.run(&[&["lock", "x"], command].concat());
+        assert_eq!(output.status.code(), Some(3), "{command:?}");
+    }
+}
+
+#[test]
+fn a_signal_reaches_a_command_that_has_left_its_group() {
+    let server = Daemon::start();
+    for wrapper in ["setsid", "timeout 600"] {
+        let script = format!(r#"exec {wrapper} sh -c "$WORK""#);
+        let (mut holder, _) = start(&server, &["lock", "x"], &script, PLAIN);
+        holder.signal(Signal::TERM);
+        assert_eq!(holder.end().code(), Some(128 + 15), "{wrapper}");
+    }
+}
+
+#[test]
 fn a_lost_lock_stops_an_awaited_job() {
     for (args, script, work) in [
-        (&["lock", "x"][..], AWAITED, STUBBORN),
+        (&["lock", "x"][..], r#"exec setsid sh -c "$WORK""#, STUBBORN),
+        (&["lock", "x"], AWAITED, STUBBORN),
         (&["lock", "x"], r#"setsid sh -c "$WORK" | cat"#, STUBBORN),
         (&["lock", "x"], AWAITED, "(sleep 600 & echo $!); read line"),
         (&["lock", "--on-lost", "term", "x"], AWAITED, PLAIN),

@@ -95,6 +95,37 @@ fn ctrl_c_ends_the_command() {
     assert_eq!(person.code(), Some(128 + 2));
 }
 
+#[test]
+fn ctrl_c_ends_a_command_that_has_left_its_group() {
+    let daemon = Daemon::start();
+    for wrapper in ["setsid", "timeout 1000"] {
+        let script = format!("stty echo; exec {wrapper} sh -c 'echo ready; exec sleep 1000'");
+        let mut person = TerminalUser::starts(&daemon, &script);
+        assert!(person.sees("ready"));
+        person.types(CTRL_C);
+        assert_eq!(person.code(), Some(128 + 2), "{wrapper}");
+    }
+}
+
+#[test]
+fn command_in_its_own_group_reads_terminal_input() {
+    let daemon = Daemon::start();
+    let script = "stty echo; exec timeout 1000 sh -c 'read name; echo hello $name'";
+    let mut person = TerminalUser::starts(&daemon, script);
+    person.types(b"Ada\n");
+    assert!(person.sees("hello Ada"));
+    assert_eq!(person.code(), Some(0));
+}
+
+#[test]
+fn interactive_shell_returns_the_terminal_when_it_exits() {
+    let daemon = Daemon::start();
+    let script = r#""$0" lock x -- dash -i; status=$?; stty echo && echo "ended with $status""#;
+    let mut person = TerminalUser::runs(&daemon, &["sh", "-c", script, &RMCTL]);
+    person.types(b"stty echo; exit 3\n");
+    assert!(person.sees("ended with 3"));
+}
+
 /// Without a parent shell, nothing could resume a stopped job.
 #[test]
 fn ctrl_z_without_a_shell_does_not_leave_the_command_stopped() {

@@ -21,7 +21,7 @@ pub(crate) async fn run(
     keeper: &mut Keeper,
     output: Output,
 ) -> Result<CommandEnd, Failure> {
-    let mut guard = ChildGuard::start(taken, watch, command, keeper, output)?;
+    let mut guard = ChildGuard::start(taken, watch, command, release, keeper, output)?;
 
     let status = loop {
         if let Some(status) = guard.status {

@@ -2,8 +2,10 @@
 //!
 //! `su`, `sudo` and `script` run a job in a new session and wait for it. A daemon also has its own
 //! session, but no process of the command waits for it. A session is *detached* if a keeper has
-//! adopted one of its processes, and its leader is dead or adopted too. The only other detached
-//! sessions are those of [`setsid JOB &`](classify_child_of_shell).
+//! adopted its leader. If the leader's own parent has reaped it instead, the session is detached
+//! once its adopted processes have closed the [marker](super::marker). The only other detached
+//! sessions are those of [`setsid JOB &`](classify_child_of_shell). The session of the command's
+//! first process is never detached.
 //!
 //! A signal can kill a job's parent, after which the job looks detached. A session is therefore a
 //! daemon only if two consecutive walks find it detached before any stop has begun. A command may
@@ -19,6 +21,7 @@ use std::time::{Duration, Instant};
 use rustix::process::getpid;
 use rustix::time::{ClockId, clock_gettime};
 
+use super::marker::Marker;
 use super::process_table::{
     ProcessTable, group_exists, has_foreground_signals, ignores_sigint, is_alive, is_keeper,
     is_shell, pipes_of, session_of, sleep_count, wait_channel,
@@ -49,6 +52,10 @@ pub(super) struct DaemonSearch {
     interrupted: BTreeSet<i32>,
     /// The number of further walks that add to `interrupted`.
     walks_after_signal: u8,
+    /// The adopted processes that have exited, and whose sessions may still exist.
+    exited_orphans: BTreeSet<i32>,
+    /// `None` under `--close`, which passes no descriptor to the command.
+    marker: Option<Marker>,
 }
 
 /// What a walk has found out about a session.
@@ -57,11 +64,13 @@ enum Evidence {
     Detached,
     /// A shell waits for its background jobs, which include the session's leader.
     Awaited,
+    /// The session has no leader, and one of its processes has the marker.
+    Marked,
     Inconclusive,
 }
 
 impl DaemonSearch {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(marker: Option<Marker>) -> Self {
         Self {
             next_walk: Instant::now() + WALK_PAUSE,
             next_pause: WALK_PAUSE,
@@ -69,7 +78,14 @@ impl DaemonSearch {
             candidates: BTreeSet::new(),
             interrupted: BTreeSet::new(),
             walks_after_signal: 0,
+            exited_orphans: BTreeSet::new(),
+            marker,
         }
+    }
+
+    /// Records that the keeper has reaped an adopted process, which may have led a session.
+    pub(super) fn on_orphan_exit(&mut self, id: i32) {
+        self.exited_orphans.insert(id);
     }
 
     /// Records that the command has received a signal that may end it.
@@ -98,7 +114,7 @@ impl DaemonSearch {
             return Vec::new();
         }
         let cpu_before = cpu_time();
-        let found = walk(command, &self.interrupted);
+        let found = self.walk(command);
         let cost = cpu_time().saturating_sub(cpu_before);
         self.schedule(&found, cost);
 
@@ -106,13 +122,14 @@ impl DaemonSearch {
             let matching = found.iter().filter(|(_, evidence)| *evidence == wanted);
             matching.map(|(session, _)| *session).collect()
         };
-        let detached = sessions_with(Evidence::Detached);
+        let detached = &sessions_with(Evidence::Detached) - &sessions_with(Evidence::Marked);
         let awaited = sessions_with(Evidence::Awaited);
 
         // The ID of a session that has ended can be reused for work. A walk can miss a session, so
         // its leader's process group is checked too.
         let exists = |session: &i32| detached.contains(session) || group_exists(*session);
         daemons.retain(|session| exists(session) && !awaited.contains(session));
+        self.exited_orphans.retain(exists);
 
         if self.walks_after_signal > 0 {
             self.walks_after_signal -= 1;
@@ -144,41 +161,52 @@ impl DaemonSearch {
         self.next_walk = Instant::now() + pause;
         self.next_pause = WALK_PAUSE.min(self.next_pause * 2);
     }
-}
 
-/// Returns the evidence for each descendant whose session differs from its parent's.
-fn walk(command: i32, interrupted: &BTreeSet<i32>) -> Vec<(i32, Evidence)> {
-    let table = ProcessTable::read();
-    let root = getpid().as_raw_pid();
-    let mut found = Vec::new();
-    let mut parents = vec![root];
-    while let Some(parent) = parents.pop() {
-        for child in table.children(parent).unwrap_or_default() {
-            let (Some(session), Some(parent_session)) = (session_of(child), session_of(parent))
-            else {
-                continue;
-            };
-            if session == parent_session || child == command {
-                parents.push(child);
-                continue;
-            }
+    /// Returns the evidence for each descendant whose session differs from its parent's.
+    fn walk(&self, command: i32) -> Vec<(i32, Evidence)> {
+        let table = ProcessTable::read();
+        let root = getpid().as_raw_pid();
+        let mut found = Vec::new();
+        let mut parents = vec![root];
+        while let Some(parent) = parents.pop() {
+            for child in table.children(parent).unwrap_or_default() {
+                let (Some(session), Some(parent_session)) = (session_of(child), session_of(parent))
+                else {
+                    continue;
+                };
+                if session == parent_session || session == command {
+                    parents.push(child);
+                    continue;
+                }
 
-            let is_adopted = parent == root || is_keeper(parent);
-            let evidence = if !is_adopted {
-                classify_child_of_shell(&table, child, parent).unwrap_or(Evidence::Inconclusive)
-            } else if child == session || !is_alive(session) {
-                Evidence::Detached
-            } else {
-                Evidence::Inconclusive
-            };
+                let is_adopted = parent == root || is_keeper(parent);
+                let evidence = if is_adopted {
+                    self.classify_orphan(child, session)
+                } else {
+                    classify_child_of_shell(&table, child, parent).unwrap_or(Evidence::Inconclusive)
+                };
 
-            found.push((session, evidence));
-            if evidence != Evidence::Detached || interrupted.contains(&session) {
-                parents.push(child);
+                found.push((session, evidence));
+                if evidence != Evidence::Detached || self.interrupted.contains(&session) {
+                    parents.push(child);
+                }
             }
         }
+        found
     }
-    found
+
+    /// Returns the evidence that the adopted process `id` gives for its `session`.
+    fn classify_orphan(&self, id: i32, session: i32) -> Evidence {
+        if id == session || self.exited_orphans.contains(&session) {
+            Evidence::Detached
+        } else if is_alive(session) {
+            Evidence::Inconclusive
+        } else if self.marker.as_ref().is_some_and(|it| it.may_be_open_in(id)) {
+            Evidence::Marked
+        } else {
+            Evidence::Detached
+        }
+    }
 }
 
 /// Recognizes `setsid JOB &`, which starts a job that must survive.

@@ -18,13 +18,15 @@ use crate::io::output::readable;
 use crate::rmctl::lock::acquire::Taken;
 use crate::rmctl::lock::environment;
 
-/// Starts the command in its own process group.
+/// Starts the command in the process group `group`.
 ///
 /// Call this on the main thread, because Linux ties the parent-death signal to the calling thread.
 #[expect(unsafe_code, reason = "runs code between `fork` and `exec`")]
-pub(super) fn spawn(taken: &Taken, command: &[OsString]) -> Result<Pid, Failure> {
+pub(super) fn spawn(taken: &Taken, command: &[OsString], group: Pid) -> Result<Pid, Failure> {
     let mut program = Command::new(&command[0]);
-    program.args(&command[1..]).process_group(0);
+    program
+        .args(&command[1..])
+        .process_group(group.as_raw_pid());
     environment::export(taken, &mut program);
 
     let keeper = getpid();

@@ -16,7 +16,7 @@
 //! All work descends from one of those children, so a walk that misses a process only delays a
 //! signal.
 //!
-//! The command has its own process group. If that group has the terminal, the caller gets the
+//! The command starts in a new process group. If that group has the terminal, the caller gets the
 //! terminal's signal only after the signal has ended the command and its work.
 //!
 //! ```text
@@ -28,6 +28,8 @@
 //! outcome          the command's exit code, and the cause of its end
 //! work             signals the descendants, and decides whether any is left
 //! daemons          recognizes the sessions that are not work
+//! marker           distinguishes a background job under `su` from a daemon
+//! groups           the command's process groups
 //! exec             starts the command so that it dies with the keeper
 //! terminal         hands the terminal to the command, so that it receives Ctrl-C and Ctrl-Z
 //! witness          observes Ctrl-C and hangups in the command's process group
@@ -58,9 +60,11 @@ pub(crate) mod child;
 mod daemons;
 pub(super) mod exec;
 mod front;
+mod groups;
 pub(crate) mod guard;
 mod keeper;
 mod link;
+mod marker;
 pub(crate) mod outcome;
 mod process_table;
 mod service_manager;

@@ -171,8 +171,25 @@ pub(super) fn has_left_cgroups_of(id: i32, other: i32) -> bool {
     let cgroups = |id| read_text(file_of(id, "cgroup")?).ok();
 
     // With cgroups v1, a process that is exiting is listed in the root group.
-    let is_exiting = || stat_of(id).is_some_and(|stat| stat.flags & EXITING_FLAG != 0);
-    cgroups(id) != cgroups(other) && !is_exiting() && is_alive(id)
+    cgroups(id) != cgroups(other) && is_exiting(id) != Some(true) && is_alive(id)
+}
+
+fn is_exiting(id: i32) -> Option<bool> {
+    Some(stat_of(id)?.flags & EXITING_FLAG != 0)
+}
+
+/// Returns `true` if it is certain that the process runs on without `file` as descriptor `number`.
+pub(super) fn lacks_descriptor(id: i32, number: i32, file: &Path) -> bool {
+    let differs = |link| match fs::read_link(link) {
+        Ok(open) => open != file,
+        Err(error) => error.kind() == ErrorKind::NotFound,
+    };
+    file_of(id, &format!("fd/{number}")).is_some_and(differs) && is_exiting(id) == Some(false)
+}
+
+/// Returns `true` if `/proc` does not show a process, as with the mount option `hidepid`.
+pub(super) fn is_hidden(id: i32) -> bool {
+    *HAS_OWN_PROC && stat_of(id).is_none()
 }
 
 /// Returns whether the process is a shell, or `None` if its program cannot be identified.

@@ -15,7 +15,7 @@ use nix::libc::siginfo_t;
 use rustix::process::{Signal, getpid, kill_process};
 
 use super::FORWARDED;
-use super::process_table::{has_variable, is_named, parent_of};
+use super::process_table::{has_variable, is_hidden, is_named, parent_of};
 use crate::io::signals::{is_ignored, restore_default};
 
 /// The variable that systemd sets to a new value for each run of a service.
@@ -24,6 +24,10 @@ const SERVICE_ID: &str = "INVOCATION_ID";
 const COPY_DELAY_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of ancestors that are compared with a sender.
 const ANCESTORS_MAX: usize = 256;
+/// The ID that stands for a sender outside this PID namespace.
+const OUTER_SENDER: i32 = -1;
+/// The ID of the system's first process.
+const INIT: i32 = 1;
 
 /// The first unread sender of each signal in [`FORWARDED`], or 0.
 static SENDERS: [AtomicI32; FORWARDED.len()] = [const { AtomicI32::new(0) }; FORWARDED.len()];
@@ -33,8 +37,14 @@ static SENDERS: [AtomicI32; FORWARDED.len()] = [const { AtomicI32::new(0) }; FOR
 pub(super) fn record_senders() -> io::Result<()> {
     for (signal, sender) in FORWARDED.iter().zip(&SENDERS) {
         let record = move |info: &siginfo_t| {
-            // SAFETY: The kernel initializes the field, which is 0 if no process sent the signal.
+            // SAFETY: The kernel initializes the field, which is 0 if the sender has no ID here.
             let id = unsafe { info.si_pid() };
+            let is_from_process = cfg!(target_os = "linux") && info.si_code <= 0;
+            let id = if id == 0 && is_from_process {
+                OUTER_SENDER
+            } else {
+                id
+            };
             let _ = sender.compare_exchange(0, id, Ordering::Relaxed, Ordering::Relaxed);
         };
         if !is_ignored(signal.as_raw()) {
@@ -65,15 +75,19 @@ pub(super) fn raise_unread() {
 pub(super) fn has_sent(signal: Signal, front: i32) -> bool {
     let index = FORWARDED.iter().position(|it| *it == signal);
     let sender = index.map_or(0, |index| SENDERS[index].swap(0, Ordering::Relaxed));
-    if sender <= 0 || sender == front {
+    if sender == 0 || sender == front {
         return false;
     }
 
     // The manager is outside the service. A login session has no ID, and `sudo` removes the ID.
     let service = std::env::var(SERVICE_ID);
+    if sender == OUTER_SENDER {
+        return service.is_ok();
+    }
     let is_outside = service.is_ok_and(|id| !has_variable(sender, SERVICE_ID, &id));
     let ancestors = std::iter::successors(parent_of(front), |id| parent_of(*id));
-    (is_outside || is_named(sender, "systemd"))
+    let is_hidden_init = sender == INIT && is_hidden(INIT);
+    (is_outside || is_hidden_init || is_named(sender, "systemd"))
         && ancestors.take(ANCESTORS_MAX).any(|id| id == sender)
 }
 

@@ -18,6 +18,8 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 
+use super::groups::CommandGroups;
+
 /// Minimum pause between two stops of the job. The kernel does not stop an orphaned job, whose
 /// command would otherwise ask for the terminal in a busy loop.
 const STOP_PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -26,7 +28,7 @@ const STOP_PAUSE_MIN: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Terminal {
     device: Option<OwnedFd>,
-    command: Pid,
+    command: CommandGroups,
     /// The process group of the caller's job. Without one, `rmctl` does not own the terminal.
     job: Option<Pid>,
     is_lent: bool,
@@ -37,7 +39,7 @@ pub(super) struct Terminal {
 impl Terminal {
     /// Gives the terminal to the command's group if both standard input and standard output are
     /// terminals.
-    pub(super) fn new(device: Option<OwnedFd>, command: Pid, job: Option<Pid>) -> Self {
+    pub(super) fn new(device: Option<OwnedFd>, command: CommandGroups, job: Option<Pid>) -> Self {
         let mut terminal = Self {
             device,
             command,
@@ -51,6 +53,10 @@ impl Terminal {
         terminal
     }
 
+    pub(super) const fn exists(&self) -> bool {
+        self.device.is_some()
+    }
+
     /// Checks whether the command has stopped, and if so stops the whole job, as a shell expects.
     ///
     /// Returns `true` if the job was told to stop. Once the job runs, the caller must check the locks
@@ -61,7 +67,7 @@ impl Terminal {
         }
 
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
-        let Ok(Some(status)) = waitid(WaitId::Pid(self.command), options) else {
+        let Ok(Some(status)) = waitid(WaitId::Pid(self.command.own), options) else {
             return false;
         };
         let signal = status.stopping_signal().and_then(Signal::from_named_raw);
@@ -99,26 +105,42 @@ impl Terminal {
     /// Resumes the command after the job was continued in the foreground or background.
     pub(super) fn on_continue(&mut self) {
         if !(io::stdin().is_terminal() && self.lend()) {
-            ignore_errors(kill_process_group(self.command, Signal::CONT));
+            self.command.resume();
         }
+    }
+
+    /// Passes a lent terminal on to a command that has moved to its own process group.
+    pub(super) fn on_own_group(&self) {
+        let CommandGroups { initial, own } = self.command;
+        if self.is_lent && self.pass(Some(initial), Some(own)).is_some() {
+            self.command.resume();
+        }
+    }
+
+    /// Takes the terminal back permanently, because a command in another session cannot use it.
+    pub(super) fn on_own_session(&mut self) {
+        self.take_back();
+        self.device = None;
     }
 
     /// Gives the terminal to the command and resumes the command. Returns `false` if we do not own
     /// the terminal or the handover fails.
     fn lend(&mut self) -> bool {
-        if self.pass(self.job, Some(self.command)).is_none() {
+        if self.pass(self.job, Some(self.command.current())).is_none() {
             return false;
         }
         self.is_lent = true;
         // The command may have been stopped for accessing the terminal before the handover.
-        ignore_errors(kill_process_group(self.command, Signal::CONT));
+        self.command.resume();
         true
     }
 
     /// Takes the terminal back, unless another process group now has it.
     pub(super) fn take_back(&mut self) {
         if std::mem::take(&mut self.is_lent) {
-            self.pass(Some(self.command), self.job);
+            for group in self.command.both() {
+                self.pass(Some(group), self.job);
+            }
         }
     }
 

@@ -3,6 +3,8 @@
 //! A command can handle Ctrl-C, kill the parent of a job, and exit later. Without a process in that
 //! group, the keeper would take the job for a daemon, or the exit for an ordinary end.
 
+use std::io;
+
 use nix::libc;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal as NixSignal};
 use nix::unistd::{ForkResult, fork};
@@ -22,6 +24,7 @@ const FROM_TERMINAL: i32 = 0x40;
 #[derive(Debug)]
 pub(super) struct Witness {
     pub(super) id: Pid,
+    pub(super) group: Pid,
 }
 
 /// A signal that the command's group has received.
@@ -32,9 +35,10 @@ pub(super) struct Observation {
 }
 
 impl Witness {
-    /// Starts a witness in `group`. It skips the signals that the caller ignores.
+    /// Starts a witness in `group`, or else as the leader of a new group. It skips the signals that
+    /// the caller ignores.
     #[expect(unsafe_code, reason = "`fork` and `_exit` are system calls")]
-    pub(super) fn start(group: Pid) -> Option<Self> {
+    pub(super) fn start(group: Option<Pid>) -> io::Result<Self> {
         let keeper = getpid();
         let heard = OBSERVED
             .into_iter()
@@ -53,13 +57,14 @@ impl Witness {
         }
         let _ = mask.and_then(|mask| mask.thread_set_mask());
 
-        let Ok(ForkResult::Parent { child }) = forked else {
-            return None;
+        let ForkResult::Parent { child } = forked? else {
+            unreachable!("the child has exited");
         };
-        let id = Pid::from_raw(child.as_raw())?;
+        let id = Pid::from_raw(child.as_raw()).expect("a child has a process ID");
+        let group = group.unwrap_or(id);
         // This fails only if the command has left its group.
         let _ = setpgid(Some(id), Some(group));
-        Some(Self { id })
+        Ok(Self { id, group })
     }
 
     /// Ends the witness, and returns the signal that it has received.

@@ -10,7 +10,7 @@ use rustix::process::{
 use serde::{Deserialize, Serialize};
 
 use super::process_table::{
-    ProcessTable, group_exists, group_of, has_left_cgroups_of, is_keeper, session_of,
+    ProcessTable, group_exists, group_of, has_left_cgroups_of, is_alive, is_keeper, session_of,
 };
 use crate::host::lease_watch::CHECK_INTERVAL_MAX;
 
@@ -30,8 +30,8 @@ pub(super) struct Work {
     root: i32,
     /// The children of `root` that do not come from the command.
     unrelated: BTreeSet<i32>,
-    /// The command's process group, until the group is empty and its ID may be reused.
-    pub(super) group: Option<i32>,
+    /// The [command's process groups](super::groups), except those whose IDs may be reused.
+    pub(super) groups: Vec<i32>,
     /// The sessions of the known [daemons](super::daemons).
     pub(super) daemons: BTreeSet<i32>,
 }
@@ -42,7 +42,7 @@ impl Work {
         Self {
             root: getpid().as_raw_pid(),
             unrelated: BTreeSet::new(),
-            group: None,
+            groups: Vec::new(),
             daemons: BTreeSet::new(),
         }
     }
@@ -58,11 +58,16 @@ impl Work {
     /// Mutual exclusion depends on this test alone. A child stays listed until the root reaps it,
     /// and the root has adopted that child's children by then.
     pub(super) fn remains(&mut self) -> bool {
-        // On a system without subreapers, only the group shows the orphans.
-        self.group.take_if(|group| !group_exists(*group));
+        // On a system without subreapers, only the groups show the orphans.
+        self.forget_ended_groups();
 
         let has_work = |children: Vec<i32>| children.into_iter().any(|id| self.includes(id));
-        self.group.is_some() || own_children().is_none_or(has_work)
+        !self.groups.is_empty() || own_children().is_none_or(has_work)
+    }
+
+    /// Removes the groups that are empty, and that the command can no longer create.
+    pub(super) fn forget_ended_groups(&mut self) {
+        self.groups.retain(|id| is_alive(*id) || group_exists(*id));
     }
 
     /// Sends `signal` to all work.
@@ -71,15 +76,15 @@ impl Work {
         self.signal_other_groups(signal);
     }
 
-    /// Sends `signal` to the command's process group.
+    /// Sends `signal` to the command's process groups.
     pub(super) fn signal_group(&self, signal: Signal) {
-        if let Some(group) = self.group.and_then(Pid::from_raw) {
-            // The group may have just exited.
+        for group in self.groups.iter().copied().filter_map(Pid::from_raw) {
+            // The group may be empty.
             let _ = kill_process_group(group, signal);
         }
     }
 
-    /// Sends `signal` to the work outside the command's process group, parents first.
+    /// Sends `signal` to the work outside the command's process groups, parents first.
     ///
     /// A nested keeper is only resumed. It gets the signal from its front, and must outlive its own
     /// work. SIGKILL has a deadline, so it does not wait for that keeper to pass it on.
@@ -88,7 +93,7 @@ impl Work {
         let listed: BTreeSet<i32> = processes.iter().copied().collect();
         let own_session = session_of(self.root);
 
-        let mut signaled = BTreeSet::from_iter(self.group);
+        let mut signaled = BTreeSet::from_iter(self.groups.iter().copied());
         for id in processes {
             let (Some(process), Some(group)) = (Pid::from_raw(id), group_of(id)) else {
                 continue;

@@ -53,7 +53,8 @@ impl ChildGuard<'_> {
 
     /// Returns the reason for the command's exit with `status`.
     async fn find_cause(&mut self, status: ExitStatus) -> EndCause {
-        if let Some(observation) = self.witness.take().and_then(Witness::finish) {
+        let witnesses = std::mem::take(&mut self.witnesses);
+        for observation in witnesses.into_iter().filter_map(Witness::finish) {
             self.on_observation(&observation);
         }
 
