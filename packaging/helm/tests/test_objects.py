@@ -50,6 +50,14 @@ def test_objects_in_a_parent_chart_have_their_own_name(tmp_path):
     assert sorted(it["metadata"]["name"] for it in services) == ["shop", "shop-rmd"]
 
 
+def test_network_policy_opens_both_ports_of_etcd_only_to_the_members():
+    objects = render("--set", "fullnameOverride=other,networkPolicy.enabled=true")
+    policy = objects["NetworkPolicy", "other"]["spec"]
+    for port in (2379, 2380):
+        sources = [rule["from"] for rule in policy["ingress"] if {"port": port} in rule["ports"]]
+        assert sources == [[{"podSelector": policy["podSelector"]}]]
+
+
 def test_service_declares_the_ports_between_pods():
     ports = render("--set", "fullnameOverride=other")["Service", "other"]["spec"]["ports"]
     assert [it["port"] for it in ports] == [7600, 2380]

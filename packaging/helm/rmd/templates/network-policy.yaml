@@ -10,7 +10,7 @@ spec:
     matchLabels: {{- include "rmd.selector" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: 7600}, {port: 2380}]
+    - ports: [{port: 7600}, {port: 2379}, {port: 2380}]
       from:
         - podSelector:
             matchLabels: {{- include "rmd.selector" . | nindent 14 }}
