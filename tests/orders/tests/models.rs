@@ -74,7 +74,7 @@ fn manifest_has_the_setup_of_the_tutorial() {
     let manifest = manifest.replace("path = \"../../loom-tests\"", "git = \"URL\"");
 
     let tutorial = include_str!("../../../docs/tutorial/model-checking.md");
-    let (_, rest) = tutorial.split_once("```toml\n").unwrap();
+    let (_, rest) = tutorial.rsplit_once("```toml\n").unwrap();
     let (setup, _) = rest.split_once("```").unwrap();
     for table in setup.split("\n\n") {
         assert!(manifest.contains(table), "{table}");
