@@ -99,6 +99,8 @@ spec:
       env:
         - name: POD_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
+        # An address record would not outlast the pod. rmd keeps none in its data directory.
+        - {name: XDG_STATE_HOME, value: /var/lib/rmd/rmd}
         # The remaining variables are for rmctl in `kubectl exec`. The flags override them.
         - {name: RM_ENDPOINTS, value: {{ include "rmd.endpoints" . | quote }}}
         {{- if not .Values.insecure }}

@@ -14,6 +14,10 @@
 //! immediately preceding process created it during the current boot. Without a valid list, the next
 //! process waits a full lease.
 //!
+//! A file system that fails and is mounted again can also lose lines. The file therefore has a
+//! [mark](os::file::mark_in_memory) that lasts only while the kernel has it in memory. The mount's
+//! ID would not do, because it changes with each restart of a service or container.
+//!
 //! If the list cannot be written, the file is removed or emptied. If that fails too, the next
 //! process might trust the outdated list, so no new borrower is admitted until one of these
 //! operations succeeds.
@@ -29,6 +33,7 @@ use rm_protocol::cluster::Borrowers;
 
 use super::borrower_names::BorrowerNames;
 use crate::sys::durable::{create_private, found, staged};
+use crate::sys::os;
 
 const LOG_TARGET: &str = "rm_net::store::borrowers";
 
@@ -98,6 +103,12 @@ impl BorrowerList {
         }
 
         Some(listed)
+    }
+
+    /// Returns `true` unless the kernel may have lost lines of a list that was marked. Call this
+    /// after reading the list.
+    pub(super) fn has_stayed_in_memory(dir: &Path) -> bool {
+        File::open(dir.join(LIST)).is_ok_and(|file| !os::file::lacks_memory_mark(&file))
     }
 
     /// Creates the list for a newly started server.
@@ -225,6 +236,7 @@ impl BorrowerList {
         let fresh = staged(&path);
         create_private(&fresh)?.write_all(text.as_bytes())?;
         let file = OpenOptions::new().append(true).open(&fresh)?;
+        os::file::mark_in_memory(&file);
         fs::rename(&fresh, path)?;
         Ok(file)
     }

@@ -154,7 +154,13 @@ pub(crate) fn record_name(dir: &Path, name: &str) {
 /// a power failure.
 fn create(dir: &Path) -> io::Result<()> {
     let missing = dir.ancestors().take_while(|it| !it.exists()).count();
-    create_private_dir(dir)?;
+    // The XDG specification asks for private directories in the user's state directory.
+    let state_home = super::state_home(|name| std::env::var_os(name));
+    if state_home.is_some_and(|state_home| dir.starts_with(state_home)) {
+        os::file::create_private_dirs(dir)?;
+    } else {
+        create_private_dir(dir)?;
+    }
     // Sync at least one parent, because even an existing directory may have been created just
     // before the server started.
     for parent in dir.ancestors().skip(1).take(missing.max(1)) {

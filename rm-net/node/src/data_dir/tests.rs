@@ -51,6 +51,50 @@ fn a_shorter_lease_does_not_shorten_the_wait_for_loans_under_the_longer_one() {
     );
 }
 
+/// Returns the borrowers that a server finds after a crash and after `change` to the directory.
+#[cfg(target_os = "linux")]
+fn borrowers_after_crash(change: impl FnOnce(&Path)) -> Option<BTreeSet<Incarnation>> {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut store = open(dir.path(), LEASE).0;
+    store.set_lent().expect("written");
+    // An open file stays in memory, even on a busy machine.
+    let _list = fs::File::open(dir.path().join("borrowers")).expect("readable");
+    drop(store);
+
+    change(dir.path());
+    open(dir.path(), LEASE).0.former_borrowers().cloned()
+}
+
+/// Keeps only the content of the list of borrowers, as a remount does.
+#[cfg(target_os = "linux")]
+fn reload_borrowers(dir: &Path) {
+    let list = dir.join("borrowers");
+    fs::copy(&list, staged(&list)).expect("copied");
+    publish(&list).expect("renamed");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn list_of_borrowers_is_trusted_only_if_it_has_stayed_in_memory() {
+    assert!(borrowers_after_crash(|_| {}).is_some());
+
+    // Emulators may lack the marks.
+    let has_marks = os::file::lacks_memory_mark(&tempfile::tempfile().expect("a file"));
+    assert_eq!(borrowers_after_crash(reload_borrowers).is_none(), has_marks);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn list_of_borrowers_from_release_6af93703_needs_no_mark() {
+    let borrowers = borrowers_after_crash(|dir| {
+        let state = fs::read_to_string(dir.join(STATE)).expect("readable");
+        let released = state.replace(r#","marks_borrowers":true"#, "");
+        fs::write(dir.join(STATE), released).expect("written");
+        reload_borrowers(dir);
+    });
+    assert!(borrowers.is_some());
+}
+
 #[test]
 fn a_second_server_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");

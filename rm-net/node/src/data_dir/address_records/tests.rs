@@ -1,15 +1,21 @@
 //! Tests of servers that follow each other at one address, on the same or another data directory.
 
+use std::collections::BTreeSet;
+use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::UnixListener;
+use std::sync::Arc;
 
 use rm_core::handover::history::MissingValues;
-use rm_core::id::{Boot, Incarnation, NodeId};
+use rm_core::id::{Boot, Incarnation, NodeId, ResourceKey};
 use rm_process::FixedPath;
 use rm_protocol::cluster::SavedLedgers;
 use tempfile::TempDir;
 
+use super::file::RECORD_BYTES;
+use super::places::DIRECTORY;
 use super::*;
-use crate::data_dir::{DirectoryPast, IfEmpty, LoanNotes, STATE, Store};
+use crate::data_dir::{DirectoryPast, IfEmpty, LoanNotes, NameChange, STATE, Store};
 
 const LEASE: Duration = Duration::from_secs(600);
 const ADDRESS: &str = "127.0.0.1:7600";
@@ -50,6 +56,12 @@ impl Machine {
         };
         let if_empty = IfEmpty::of(wait, &plan.addresses);
         Store::open(FixedPath::new(self.path(dir)), LEASE, if_empty, 0, &plan)
+    }
+
+    /// Creates the socket file `name`, and returns its address.
+    fn socket(&self, name: &str) -> String {
+        UnixListener::bind(self.path(name)).expect("bound");
+        format!("unix:{}", self.path(name).display())
     }
 
     fn records(&self) -> Vec<PathBuf> {
@@ -98,7 +110,7 @@ fn only_a_local_server_is_exempt_from_the_first_wait() {
     for (address, wait, waits) in [
         (ADDRESS, None, false),
         ("[::1]:7600", None, false),
-        ("unix:/run/rmd.sock", None, false),
+        ("unix:/nonexistent/rmd.sock", None, false),
         ("0.0.0.0:7600", None, true),
         ("10.0.0.1:7600", None, true),
         (ADDRESS, Some(true), true),
@@ -166,6 +178,7 @@ fn loans_expire_only_when_a_lease_has_passed_on_both_clocks() {
             service: 1,
             epoch: 1,
             lease: Some(Duration::from_secs(15)),
+            has_counters: false,
         },
         written: at(1_000, 100),
     };
@@ -341,4 +354,97 @@ fn record_of_release_6af93703_is_read() {
     let stored = stored.expect("written");
     assert_eq!(stored.at(stored.written).lease, Some(LEASE));
     assert_eq!(serde_json::to_string(&stored).expect("encoded"), text);
+}
+
+#[test]
+fn longest_record_fits_the_size_that_release_6af93703_reads() {
+    let nanos = Duration::from_nanos(999_999_999);
+    let centuries = Duration::from_secs(99_999_999_999) + nanos;
+    let stored = StoredRecord {
+        server: ServerRecord {
+            service: u64::MAX,
+            epoch: u32::MAX,
+            lease: Some(LEASE_MAX + nanos),
+            has_counters: true,
+        },
+        written: ClockReading {
+            wall: centuries,
+            uptime: centuries,
+        },
+    };
+    assert!(serde_json::to_vec(&stored).expect("encoded").len() <= RECORD_BYTES);
+}
+
+fn change_counter(store: &mut Store, change: fn(ResourceKey) -> NameChange) {
+    let name = ResourceKey::new(b"invoices").expect("a name");
+    store.change_counters(&[change(name)]).expect("written");
+}
+
+#[test]
+fn doubt_about_counters_outlasts_a_second_loss() {
+    let machine = Machine::new();
+    change_counter(&mut machine.start("first").0, NameChange::Add);
+    drop(machine.start("second"));
+    assert_eq!(machine.start("third").0.counters(), None);
+}
+
+#[test]
+fn deleted_counter_causes_no_doubt() {
+    let machine = Machine::new();
+    let (mut lost, _) = machine.start("lost");
+    change_counter(&mut lost, NameChange::Add);
+    change_counter(&mut lost, NameChange::Remove);
+    drop(lost);
+    assert!(machine.start("empty").0.counters().is_some());
+}
+
+#[test]
+fn record_with_counters_is_never_obsolete() {
+    let machine = Machine::new();
+    change_counter(&mut machine.start("first").0, NameChange::Add);
+    machine.change_record(|stored| stored.server.epoch = 1);
+    let record = machine.records().remove(0);
+
+    drop(machine.start_at("127.0.0.1:7601", "second", None));
+    assert!(record.exists());
+}
+
+#[test]
+fn hung_write_refuses_clients_only_while_a_successor_would_rely_on_the_record() {
+    for (wait, is_admitted) in [(Some(true), true), (None, false)] {
+        let machine = Machine::new();
+        drop(machine.start("data"));
+        let (store, _) = machine.start_at(ADDRESS, "data", wait);
+        let hung_write = Arc::clone(&store.records.state.lock().unpoisoned().files[0].lock);
+
+        let mut notes = LoanNotes::Disk(store);
+        notes.set_lent().expect("written");
+        assert_eq!(notes.add_borrower(CLIENT, "client").is_ok(), is_admitted);
+
+        drop(hung_write);
+        notes.add_borrower(CLIENT, "client").expect("written");
+        assert_eq!(machine.stored().server.lease, Some(LEASE));
+    }
+}
+
+#[test]
+fn link_next_to_a_socket_is_left_alone_and_gives_no_exemption() {
+    for link in [std::os::unix::fs::symlink, fs::hard_link] {
+        let machine = Machine::new();
+        fs::write(machine.path("other"), "").expect("written");
+        link(machine.path("other"), machine.path("s.address-record")).expect("linked");
+
+        let (store, _) = machine.start_at(&machine.socket("s"), "data", None);
+        assert!(waits_for_lost_directory(&store));
+        assert_eq!(fs::read(machine.path("other")).expect("readable"), b"");
+    }
+}
+
+#[test]
+fn socket_inside_the_data_directory_relies_on_the_state_directory_alone() {
+    let machine = Machine::new();
+    fs::create_dir(machine.path("data")).expect("created");
+    let (store, _) = machine.start_at(&machine.socket("data/s"), "data", None);
+    assert!(!waits_for_lost_directory(&store));
+    assert!(!machine.path("data/s.address-record").exists());
 }

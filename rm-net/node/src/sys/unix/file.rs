@@ -62,6 +62,11 @@ pub(crate) fn private_options() -> OpenOptions {
 /// get the default permissions.
 pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
     dir.parent().map_or(Ok(()), fs::create_dir_all)?;
+    create_private_dirs(dir)
+}
+
+/// Like [`create_private_dir`], but missing parents are private too.
+pub(crate) fn create_private_dirs(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
@@ -90,6 +95,14 @@ pub(crate) fn open_without_following(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
     options.read(true).write(true).open(path)
+}
+
+/// Like [`open_without_following`], but creates a private file if there is none.
+pub(crate) fn create_without_following(path: &Path) -> io::Result<File> {
+    let mut options = private_options();
+    options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
+    options.read(true).write(true).create(true).truncate(false);
+    options.open(path)
 }
 
 /// Returns `true` if the file belongs to this process's user.
@@ -148,5 +161,69 @@ pub(crate) fn is_local(file: &File) -> bool {
 
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn is_local(_: &File) -> bool {
+    false
+}
+
+/// Returns `true` if the file system at `path` is known to depend on another machine or process.
+#[cfg(target_os = "linux")]
+pub(crate) fn is_remote(path: &Path) -> bool {
+    const REMOTE: [u32; 10] = [
+        0x5346_414F, // AFS
+        0x6B41_4653, // AFS, in the kernel
+        0x00C3_6400, // Ceph
+        0xFF53_4D42, // CIFS
+        0x6573_5546, // FUSE
+        0x4750_4653, // GPFS
+        0x0BD0_0BD0, // Lustre
+        0x0000_6969, // NFS
+        0x0000_517B, // SMB
+        0xFE53_4D42, // SMB 2
+    ];
+    rustix::fs::statfs(path).is_ok_and(|system| REMOTE.contains(&(system.f_type as u32)))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn is_remote(_: &Path) -> bool {
+    false
+}
+
+/// Marks a file in the kernel's memory, and not on disk. The mark outlasts the process and is the
+/// same in every mount namespace. It is lost when the file system is unmounted, or when the kernel
+/// evicts the closed file from its cache.
+///
+/// The mark is the hint that the file's data is short-lived.
+#[cfg(target_os = "linux")]
+pub(crate) fn mark_in_memory(file: &File) {
+    const F_SET_RW_HINT: libc::c_int = 1_036;
+    // After a failure, the file only lacks the mark.
+    let _ = exchange_write_hint(file, F_SET_RW_HINT, RWH_WRITE_LIFE_SHORT);
+}
+
+/// Returns `true` if the system has [marks](mark_in_memory), and the file has none.
+#[cfg(target_os = "linux")]
+pub(crate) fn lacks_memory_mark(file: &File) -> bool {
+    const F_GET_RW_HINT: libc::c_int = 1_035;
+    exchange_write_hint(file, F_GET_RW_HINT, 0).is_some_and(|hint| hint != RWH_WRITE_LIFE_SHORT)
+}
+
+#[cfg(target_os = "linux")]
+const RWH_WRITE_LIFE_SHORT: u64 = 2;
+
+/// Passes `hint` to a command for write hints. Returns its value after the call, unless that fails.
+#[cfg(target_os = "linux")]
+#[expect(unsafe_code, reason = "rustix lacks these commands")]
+fn exchange_write_hint(file: &File, command: libc::c_int, mut hint: u64) -> Option<u64> {
+    use std::os::fd::AsRawFd as _;
+
+    // SAFETY: The descriptor is open. Both commands access one `u64`, which outlives the call.
+    let result = unsafe { libc::fcntl(file.as_raw_fd(), command, &raw mut hint) };
+    (result == 0).then_some(hint)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn mark_in_memory(_: &File) {}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn lacks_memory_mark(_: &File) -> bool {
     false
 }

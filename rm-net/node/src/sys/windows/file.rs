@@ -59,6 +59,10 @@ pub(crate) fn create_private_dir(_: &Path) -> io::Result<()> {
     Err(unsupported())
 }
 
+pub(crate) fn create_private_dirs(_: &Path) -> io::Result<()> {
+    Err(unsupported())
+}
+
 pub(crate) const fn make_private(_: &Path) {}
 
 pub(crate) fn overwrite_private(_: &File, _: &[u8]) -> io::Result<()> {
@@ -66,6 +70,10 @@ pub(crate) fn overwrite_private(_: &File, _: &[u8]) -> io::Result<()> {
 }
 
 pub(crate) fn open_without_following(_: &Path) -> io::Result<File> {
+    Err(unsupported())
+}
+
+pub(crate) fn create_without_following(_: &Path) -> io::Result<File> {
     Err(unsupported())
 }
 
@@ -86,6 +94,16 @@ pub(crate) fn free_bytes(_: &Path) -> io::Result<u64> {
 }
 
 pub(crate) const fn is_local(_: &File) -> bool {
+    false
+}
+
+pub(crate) const fn is_remote(_: &Path) -> bool {
+    false
+}
+
+pub(crate) const fn mark_in_memory(_: &File) {}
+
+pub(crate) const fn lacks_memory_mark(_: &File) -> bool {
     false
 }
 
