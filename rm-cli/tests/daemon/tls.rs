@@ -1,12 +1,14 @@
 //! Tests of the TLS and Unix socket flags of both programs, with real processes.
 
 use std::fs::Permissions;
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, RMD, rmctl, rmd};
-use rm_test_support::pki::{CertificateAuthority, Good, Pki};
+use rm_test_support::pki::{CertificateAuthority, Good, Pki, SelfSigned};
 use rm_test_support::process::{Running, code, finish, program, stderr, stdout};
 
 /// Creates certificates for a server and a client that trust each other.
@@ -128,6 +130,38 @@ fn missing_certificate_exits_with_77_and_names_the_flag() {
             stderr(&output)
         );
     }
+}
+
+#[test]
+fn certificate_without_a_name_exits_with_77_and_names_the_remedy() {
+    let (pki, nameless) = (pki(), SelfSigned::new(&[], None));
+    pki.write("client.pem", &nameless.pem);
+    pki.write("client.key", &nameless.key);
+    let trusted = std::fs::read_to_string(pki.path("ca.pem")).expect("readable");
+    pki.write("ca.pem", &(trusted + &nameless.pem));
+
+    let daemon = daemon(&pki, &[]);
+    let output = finish(secured(&pki, &daemon.address, &["lock", "x", "--", "true"]));
+    let error = stderr(&output);
+    assert_eq!(code(&output), Some(77), "{error}");
+    assert!(error.contains("contains no identity"), "{error}");
+    assert!(error.contains("-subj /CN=NAME"), "{error}");
+}
+
+#[test]
+fn doctor_does_not_warn_about_a_handshake_that_the_caller_aborted() {
+    let pki = pki();
+    let daemon = daemon(&pki, &[]);
+    let mut caller = TcpStream::connect(&daemon.address).expect("connected");
+    let start_of_record = [0x16, 3, 1];
+    caller.write_all(&start_of_record).expect("sent");
+    caller.shutdown(Shutdown::Write).expect("closed");
+    // The server closes the connection when it has given up the handshake.
+    let _ = caller.read_to_end(&mut Vec::new());
+
+    let report = stdout(&finish(secured(&pki, &daemon.address, &["doctor"])));
+    assert!(report.contains("lease"), "{report}");
+    assert!(!report.contains("refusal"), "{report}");
 }
 
 #[test]
@@ -330,8 +364,6 @@ fn certificate_for_another_name_lists_its_names_in_words() {
 
 #[test]
 fn connections_that_send_nothing_are_not_logged() {
-    use std::io::{Read as _, Write as _};
-
     let pki = pki();
     let mut server = program(&RMD);
     server.args(["--json", "--log", "info", "--listen", "127.0.0.1:0"]);
@@ -343,9 +375,9 @@ fn connections_that_send_nothing_are_not_logged() {
     let event: serde_json::Value = serde_json::from_str(&event).expect("an object");
     for text in ["", "GET / HTTP/1.0\r\n\r\n"] {
         let address = event["address"].as_str().expect("an address");
-        let mut stream = std::net::TcpStream::connect(address).expect("connected");
+        let mut stream = TcpStream::connect(address).expect("connected");
         stream.write_all(text.as_bytes()).expect("sent");
-        let _ = stream.shutdown(std::net::Shutdown::Write);
+        let _ = stream.shutdown(Shutdown::Write);
         let _ = stream.read_to_end(&mut Vec::new());
     }
     let first = server.errors.find("handshake failed").expect("a line");

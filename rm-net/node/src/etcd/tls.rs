@@ -108,9 +108,7 @@ fn client_config(files: &EtcdTls, endpoint: &str) -> Result<ClientConfig, Coordi
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, CoordinatorError> {
-    let text = read(path)?;
-    let all: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    all.map_err(|_| file_error(path, pem::UNREADABLE))
+    pem::certificates(&read(path)?).map_err(|why| file_error(path, &why.to_string()))
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, CoordinatorError> {
@@ -121,7 +119,7 @@ fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, CoordinatorError> 
 
 fn read(path: &Path) -> Result<String, CoordinatorError> {
     let bytes = fs::read(path).map_err(|error| file_error(path, &error.to_string()))?;
-    pem::normalize(&bytes).map_err(|why| file_error(path, why))
+    Ok(pem::normalize(&bytes))
 }
 
 fn file_error(path: &Path, what: &str) -> CoordinatorError {

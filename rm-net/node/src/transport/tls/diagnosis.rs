@@ -34,6 +34,21 @@ impl TlsSide {
     }
 }
 
+/// Returns `true` if a handshake failed only because the peer disconnected.
+pub(super) fn is_disconnect(error: &io::Error) -> bool {
+    use AlertDescription::{CloseNotify, UserCanceled};
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(Error::AlertReceived(CloseNotify | UserCanceled)) => true,
+        Some(_) => false,
+        None => matches!(
+            error.kind(),
+            BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
+        ),
+    }
+}
+
 /// Converts a handshake failure into a [`DialError`].
 pub(super) fn of_handshake(error: io::Error, side: TlsSide, loaded: &Loaded) -> DialError {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());

@@ -32,6 +32,15 @@ pub(super) fn old_version(subject: &str) -> String {
     )
 }
 
+/// Returns the error for a client's certificate whose name has the given `fault`.
+pub(super) fn unusable_name(fault: &str) -> String {
+    format!(
+        "the client's certificate {fault}: issue it with a URI, a DNS name or a common name that \
+         identifies the client, for example from the request of 'openssl req -new -key KEY -subj \
+         /CN=NAME'; an email or IP address does not count"
+    )
+}
+
 /// Returns the hint for a certificate chain in the wrong order. `subject` names the certificate
 /// that matches the key and should come first.
 pub(super) fn other_order(subject: &str, place: usize) -> String {
@@ -41,6 +50,12 @@ pub(super) fn other_order(subject: &str, place: usize) -> String {
          number {place} but must be first, followed by its issuer and so on: rewrite the \
          file, for example with 'cat OWN.pem INTERMEDIATE.pem'"
     )
+}
+
+/// Returns the hint for a file in which the certificate at index `place` is not valid X.509.
+pub(super) fn malformed(place: usize) -> String {
+    let place = place + 1;
+    format!("its certificate number {place} is malformed: replace it with a new copy")
 }
 
 /// Returns the hint for a file that contains no certificate.

@@ -11,7 +11,6 @@ use tempfile::TempDir;
 
 use super::files::identity;
 use super::{CertificateRole, TlsConfig, TlsConfigExt as _, TlsError, TlsFiles};
-use crate::transport::pem;
 
 /// An X.509 version 1 certificate, which `openssl x509 -req` creates if no extension is requested.
 const VERSION_1_CERTIFICATE: &str = "\
@@ -109,6 +108,7 @@ fn every_certificate_of_joined_files_is_used() {
         format!("{}{b}", a.trim_end()),
         format!("\u{feff}{a}\u{feff}{b}"),
         format!("{}\u{feff}{b}", a.trim_end()),
+        format!("{}New CA\n{b}", a.trim_end()),
         format!("Old CA\n{a}\nNew CA\n{b}").replace('\n', "\r\n"),
     ] {
         assert_eq!(authorities_in(&bundle), Ok(2), "{bundle}");
@@ -126,15 +126,31 @@ fn certificate_that_is_commented_out_is_not_used() {
 fn bundle_with_an_unreadable_certificate_is_refused() {
     let [a, b] = two_certificates();
     let utf16 = b.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for second in [
-        format!("  {}", b.replace('\n', "\n  ")).into_bytes(),
-        b.replace("CERTIFICATE", "TRUSTED CERTIFICATE").into_bytes(),
-        format!("{}\n{b}", &b[..100]).into_bytes(),
-        utf16,
+    let trusted = b.replace("CERTIFICATE", "TRUSTED CERTIFICATE");
+    let line = a.lines().count() + 1;
+    for (second, remedy) in [
+        (
+            format!("  {}", b.replace('\n', "\n  ")).into_bytes(),
+            "without indentation",
+        ),
+        (trusted.into_bytes(), "holds only that certificate"),
+        (format!("{}\n{b}", &b[..100]).into_bytes(), "a new copy"),
+        (b[..100].into(), "a new copy"),
+        (b.replacen('M', "?", 1).into_bytes(), "a new copy"),
+        (utf16, "save it as UTF-8"),
     ] {
         let error = authorities_in([a.as_bytes(), &second].concat()).expect_err("refused");
-        assert!(error.contains("a certificate cannot be read"), "{error}");
+        let place = format!("a certificate cannot be read at line {line}: ");
+        assert!(error.contains(&place) && error.contains(remedy), "{error}");
     }
+}
+
+#[test]
+fn certificate_that_has_lost_a_line_is_identified_by_its_number() {
+    let [a, b] = two_certificates();
+    let lost = b.lines().nth(2).expect("a line");
+    let error = authorities_in(a + &b.replace(lost, "")).expect_err("refused");
+    assert!(error.contains("number 2 is malformed"), "{error}");
 }
 
 #[test]
@@ -149,8 +165,11 @@ fn key_with_a_byte_order_mark_is_used() {
 fn error_does_not_quote_a_key_in_the_certificate_file() {
     let own = SelfSigned::new(&[], Some("a"));
     let one_line = own.key.replace('\n', "\\n") + "x";
-    let error = refused(&format!("{}{one_line}", own.pem), &own.key);
-    assert!(error.ends_with(pem::UNREADABLE), "{error}");
+    let mixed = own.pem.replacen('\n', &format!("\n{one_line}\n"), 1);
+    let error = refused(&mixed, &own.key);
+    let expected = "a.pem is unusable: a certificate cannot be read at line 1: its text is \
+                    incomplete or damaged: replace it with a new copy";
+    assert!(error.ends_with(expected), "{error}");
 }
 
 #[test]
