@@ -1,5 +1,7 @@
 //! Tests of how metrics, the page and `rmctl` show the waiting requests of roles and groups.
 
+use std::time::{Duration, Instant};
+
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::http::{self, get};
 use rm_test_support::cli::{Daemon, objects};
@@ -45,6 +47,30 @@ async fn standbys_and_watchers_are_not_reported_as_contention() {
     http::get_until(&page, "/waits", |answer| {
         answer.json()["waits"][0]["label"] == "plain"
     });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn top_leaves_standbys_out_of_the_queue_of_a_contended_lock() {
+    let daemon = Daemon::start();
+    let leader = connect(&daemon.address, "leader").await;
+    let _term = elect(&leader, "x", "leader:80").await;
+    let wait = |label: &str, flags: &[&str]| {
+        let args = [&["lock", "--label", label], flags, &["x", "--", "true"]].concat();
+        let waiter = Running::start(daemon.rmctl(&args));
+        until_waiting(&daemon, "x", label);
+        waiter
+    };
+
+    let _older = wait("older-standby", &["--standby"]);
+    let before_plain = Instant::now();
+    let _plain = wait("plain", &[]);
+    let _newer = wait("newer-standby", &["--standby"]);
+
+    let top = objects(&daemon.run(&["--json", "top", "--interval=50ms"])).remove(0);
+    let lock = &top["contended"][0];
+    assert_eq!(lock["waiting"], 1, "{top}");
+    let longest = Duration::from_millis(lock["waited_ms"].as_u64().expect("a number"));
+    assert!(longest <= before_plain.elapsed(), "{top}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
