@@ -78,7 +78,9 @@ impl Reload {
             tls.reload().map_err(Failure::config)?;
         }
         plan.remark();
-        if plan.rules.is_open() && node.has_rules() {
+        let keeps_rules = plan.rules.is_open() && node.has_rules();
+        let changes_rules = !keeps_rules && *node.rules() != plan.rules;
+        if keeps_rules {
             // An accidentally deleted line must not give all clients full access.
             tracing::warn!(
                 target: LOG_TARGET,
@@ -87,7 +89,7 @@ impl Reload {
                  until the next start"
             );
         } else {
-            if *node.rules() != plan.rules {
+            if changes_rules {
                 tracing::info!(target: LOG_TARGET, "the access rules have changed");
             }
             let node = node.clone();
@@ -99,13 +101,14 @@ impl Reload {
         if newer.args.log != settings.args.log {
             self.logs.change(&newer.args.log)?;
         }
-        log_changes(settings, &newer);
+        let changes = log_changes(settings, &newer) + usize::from(changes_rules);
+        tracing::info!(target: LOG_TARGET, changes, "settings reloaded");
         Ok(newer)
     }
 }
 
-/// Logs the settings that have changed, and which of them require a restart.
-fn log_changes(settings: &DaemonSettings, newer: &DaemonSettings) {
+/// Logs the settings that have changed, and which of them require a restart. Returns their number.
+fn log_changes(settings: &DaemonSettings, newer: &DaemonSettings) -> usize {
     let mut changes = 0;
     for told in settings.changed(newer) {
         changes += 1;
@@ -116,5 +119,5 @@ fn log_changes(settings: &DaemonSettings, newer: &DaemonSettings) {
             tracing::warn!(target: LOG_TARGET, key = told.key, value, source = %told.source, "change takes effect at the next start");
         }
     }
-    tracing::info!(target: LOG_TARGET, changes, "settings reloaded");
+    changes
 }

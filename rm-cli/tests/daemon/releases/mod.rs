@@ -209,6 +209,7 @@ mod objects {
             let line = server.errors.find("has not claimed its locks");
             let line = line.expect("the server waits for the client");
             assert!(line.contains("exporter"), "{release}: {line}");
+            assert!(!line.contains("locks="), "the locks are unknown: {line}");
         }
     }
 

@@ -208,7 +208,8 @@ fn servers_and_agents_reload_rules_if_sighup_was_ignored_or_blocked_at_the_start
             fs::write(&path, ALLOW_ALL.replace("'write', ", "")).expect("written");
             server.signal(Signal::HUP);
             assert!(server.errors.find("access rules have changed").is_some());
-            assert!(server.errors.find("settings reloaded").is_some());
+            let reloaded = server.errors.find("settings reloaded").expect("a log line");
+            assert!(reloaded.contains("changes=1"), "{reloaded}");
             let lock = finish(rmctl(&["--endpoints", &socket, "lock", "a", "--", "true"]));
             assert_eq!(code(&lock), Some(77), "{signals} {role:?}");
             server.signal(Signal::TERM);

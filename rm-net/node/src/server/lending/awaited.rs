@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rm_core::handover::lists::BorrowerEntry;
+use rm_core::handover::summary::NameSummary;
 use rm_core::id::Incarnation;
 use rm_core::inspect::ResourceView;
 use rm_core::runtime::Host as _;
@@ -41,8 +42,10 @@ impl AwaitedLog {
         } else if std::mem::replace(self, Self::Written) == Self::Pending {
             let for_at_most = lender.grace(now);
             for (&incarnation, entry) in awaited.take(LOGGED_MAX) {
-                let (client, locks) = (server.name_of_borrower(incarnation, entry), &entry.names);
-                tracing::warn!(target: LOG_TARGET, client, %locks, ?for_at_most, "a client of the previous server has not claimed its locks: withholding them until its lease expires");
+                let client = server.name_of_borrower(incarnation, entry);
+                let is_known = entry.names != NameSummary::everything();
+                let locks = is_known.then(|| tracing::field::display(&entry.names));
+                tracing::warn!(target: LOG_TARGET, client, locks, ?for_at_most, "a client of the previous server has not claimed its locks: withholding them until its lease expires");
             }
         }
     }
