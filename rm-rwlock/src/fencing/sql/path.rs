@@ -194,14 +194,18 @@ pub(super) const MYSQL: PathStatements = PathStatements {
         SELECT ?, name, ? FROM (SELECT 'mark' AS name UNION ALL SELECT 'below') AS kinds
         ON DUPLICATE KEY UPDATE token = token",
     mark: RowStatements {
-        raise: "INSERT INTO rm_path_fence (path, kind, token) VALUES (?, 'mark', ?)
-            ON DUPLICATE KEY UPDATE token = GREATEST(token, VALUES(token))",
+        raise: "INSERT INTO rm_path_fence (path, kind, token)
+            SELECT name, 'mark', raised
+            FROM (SELECT CAST(? AS BINARY) AS name, CAST(? AS SIGNED) AS raised) AS given
+            ON DUPLICATE KEY UPDATE token = GREATEST(token, raised)",
         check: "UPDATE rm_path_fence SET checks = checks + 1
             WHERE path = ? AND kind = 'mark' AND token <= ?",
     },
     below: RowStatements {
-        raise: "INSERT INTO rm_path_fence (path, kind, token) VALUES (?, 'below', ?)
-            ON DUPLICATE KEY UPDATE token = GREATEST(token, VALUES(token))",
+        raise: "INSERT INTO rm_path_fence (path, kind, token)
+            SELECT name, 'below', raised
+            FROM (SELECT CAST(? AS BINARY) AS name, CAST(? AS SIGNED) AS raised) AS given
+            ON DUPLICATE KEY UPDATE token = GREATEST(token, raised)",
         check: "UPDATE rm_path_fence SET checks = checks + 1
             WHERE path = ? AND kind = 'below' AND token <= ?",
     },
