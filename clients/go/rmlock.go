@@ -387,6 +387,22 @@ func (h *Hold) Fences() map[string]uint64 {
 	return fences
 }
 
+// PathFence is the fencing token of a path, or of one of its ancestors.
+type PathFence struct {
+	Path       string `json:"path"` // The normalized path, such as "/" or "users/ann".
+	Token      uint64 `json:"token,string"`
+	IsAncestor bool   `json:"is_ancestor"`
+}
+
+// PathFences returns the tokens of the root, the other ancestors and the path itself, in that
+// order. It fails unless the lock has the type "path", and the agent runs 0.3.0 or later.
+func (h *Hold) PathFences() ([]PathFence, error) {
+	if len(h.grant.PathFences) == 0 {
+		return nil, fmt.Errorf("%w: the lock is not a path, or the agent is older than 0.3.0", ErrRefused)
+	}
+	return append([]PathFence(nil), h.grant.PathFences...), nil
+}
+
 // Context returns a context that is canceled when the lock is lost or released. Its Err and Done
 // methods check the deadline. A derived context relies on a timer, which can be late after a pause.
 func (h *Hold) Context() context.Context { return holdContext{h.ctx, h} }
@@ -649,7 +665,8 @@ type answer struct {
 	Reason, Error, Hint string
 	Fence               uint64 `json:",string"`
 	Fences              []string
-	ValidMs             int64 `json:"valid_ms"`
+	PathFences          []PathFence `json:"path_fences"`
+	ValidMs             int64       `json:"valid_ms"`
 	Writer              *Writer
 	deadline            time.Time
 }

@@ -138,6 +138,9 @@ public final class RmLock implements AutoCloseable {
   /** The holder of a write lock, such as a leader. {@code node} is the name of its client. */
   public record Writer(String label, String node, long fence) {}
 
+  /** The fencing token of a normalized path, such as {@code /} or {@code users/ann}. */
+  public record PathFence(String path, long token, boolean isAncestor) {}
+
   /** A client of one agent. It is safe for use by several threads, and needs no closing. */
   public static final class Client {
     private final Agent agent;
@@ -456,6 +459,7 @@ public final class RmLock implements AutoCloseable {
   private final String path;
   private final long fence;
   private final Map<String, Long> fences = new LinkedHashMap<>();
+  private final List<PathFence> pathFences;
   /** The tokens of the grant, which each renewal must repeat. */
   private final List<String> tokens;
   /** The end of the request's maxHold. */
@@ -477,6 +481,7 @@ public final class RmLock implements AutoCloseable {
     deadline = grant.deadline();
 
     fence = grant.number("fence");
+    pathFences = grant.pathFences();
     tokens = grant.tokens();
     for (int index = 0; index < request.names.size(); index++) {
       fences.put(request.names.get(index), Long.parseUnsignedLong(tokens.get(index)));
@@ -501,6 +506,18 @@ public final class RmLock implements AutoCloseable {
   /** Returns the fencing token of each name that was passed to {@link Request#all}. */
   public Map<String, Long> fences() {
     return Collections.unmodifiableMap(fences);
+  }
+
+  /**
+   * Returns the tokens of the root, the other ancestors and the path itself, in that order.
+   *
+   * @throws IllegalStateException if the lock is not a path, or the agent is older than 0.3.0
+   */
+  public List<PathFence> pathFences() {
+    if (pathFences.isEmpty()) {
+      throw new IllegalStateException("the lock is not a path, or the agent is older than 0.3.0");
+    }
+    return pathFences;
   }
 
   /** Returns how long the lock stays held without a renewal, or zero if it has ended. */
@@ -710,14 +727,33 @@ public final class RmLock implements AutoCloseable {
       return DIGITS.matcher(value).results().map(digits -> digits.group()).toList();
     }
 
+    /** Returns the tokens of a path's levels, or an empty list for another type of lock. */
+    List<PathFence> pathFences() {
+      List<String> paths = texts("path");
+      List<String> tokens = texts("token");
+      List<PathFence> fences = new ArrayList<>();
+      for (int depth = 0; depth < paths.size(); depth++) {
+        long token = Long.parseUnsignedLong(tokens.get(depth));
+        fences.add(new PathFence(paths.get(depth), token, depth < paths.size() - 1));
+      }
+      return List.copyOf(fences);
+    }
+
     /** Returns the first field with this name at any depth, or null. */
     String text(String name) {
+      List<String> values = texts(name);
+      return values.isEmpty() ? null : values.get(0);
+    }
+
+    /** Returns all fields with this name at any depth. */
+    private List<String> texts(String name) {
+      List<String> values = new ArrayList<>();
       for (Matcher field = FIELD.matcher(body); field.find(); ) {
         if (field.group(1).equals(name)) {
-          return field.group(2) != null ? field.group(2) : unescape(field.group(3));
+          values.add(field.group(2) != null ? field.group(2) : unescape(field.group(3)));
         }
       }
-      return null;
+      return values;
     }
 
     long number(String name) {

@@ -266,6 +266,11 @@ class Hold {
     this.#tokens = String(grant.fence ?? grant.fences);
     if (locks) this.fences = new Map(locks.map(({ name }, at) => [name, BigInt(grant.fences[at])]));
     else this.fence = BigInt(grant.fence);
+    if (grant.path_fences) {
+      this.pathFences = grant.path_fences.map(({ path, token, is_ancestor: isAncestor }) => {
+        return { path, token: BigInt(token), isAncestor };
+      });
+    }
 
     // No timer can run between synchronous work and the check that follows it.
     const signal = (this.signal = this.#controller.signal);

@@ -45,10 +45,23 @@ export interface Locks {
   write?: readonly string[] | undefined;
 }
 
+/** The fencing token of a path, or of one of its ancestors. */
+export interface PathFence {
+  /** The normalized path, such as "/" or "users/ann". */
+  readonly path: string;
+  readonly token: bigint;
+  readonly isAncestor: boolean;
+}
+
 /** A held lock. It is renewed until you release it, unless the event loop is blocked. */
 export interface Hold extends AsyncDisposable {
   /** The fencing token, which your storage must compare with earlier ones. */
   readonly fence: bigint;
+  /**
+   * The tokens of the root, the other ancestors and the path itself, in that order. It is missing
+   * unless the lock has the type "path", and the agent runs 0.3.0 or later.
+   */
+  readonly pathFences?: readonly PathFence[];
   /**
    * A signal that is aborted when the lock is lost or released. `aborted`, `reason` and
    * `throwIfAborted()` check the deadline. Listeners and derived signals rely on a timer, which
@@ -65,7 +78,7 @@ export interface Hold extends AsyncDisposable {
 }
 
 /** Several held locks. The loss of one lock is the loss of the hold. */
-export interface LocksHold extends Omit<Hold, "fence"> {
+export interface LocksHold extends Omit<Hold, "fence" | "pathFences"> {
   /** The fencing token of each name. */
   readonly fences: ReadonlyMap<string, bigint>;
 }

@@ -79,12 +79,18 @@ public final class Contender {
       return units == null ? request : request.units(Long.parseLong(units));
     } else if (settings.containsKey("write")) {
       return RmLock.Request.all(listed(name, "read"), listed(name, "write"));
+    } else if (settings.containsKey("type")) {
+      return new RmLock.Request(name).type(settings.get("type"));
     }
     return new RmLock.Request(name).mode(settings.getOrDefault("mode", "write"));
   }
 
   private String tokens(RmLock lock) {
-    if (!settings.containsKey("write")) {
+    if (settings.containsKey("type")) {
+      return lock.pathFences().stream()
+          .map(fence -> fence.path() + " " + fence.token() + " " + fence.isAncestor())
+          .collect(Collectors.joining(" ", lock.fence() + " ", ""));
+    } else if (!settings.containsKey("write")) {
       return String.valueOf(lock.fence());
     }
     return Stream.concat(listed(name, "read").stream(), listed(name, "write").stream())

@@ -25,6 +25,8 @@ settings are:
     capacity, units   select a semaphore
     read, write       select several locks. Each character is a suffix of one name, and the
                       participant prints one token for each, starting with `read`
+    type=path         selects a path. The participant also prints "PATH TOKEN IS_ANCESTOR" for each
+                      level
     name=malformed    appends invalid Unicode to the name
     label=default     sets no label. Otherwise the label is the name
     api=function      avoids the client object

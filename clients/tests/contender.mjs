@@ -49,6 +49,7 @@ async function request() {
   const locks = target(settings.name === "malformed" ? `${name}\ud800` : name);
   const started = performance.now();
   const hold = await acquire(locks, {
+    type: settings.type,
     mode: settings.mode,
     label: settings.label === "default" ? undefined : name,
     maxHoldMs: number("max_hold_ms"),
@@ -63,7 +64,8 @@ async function request() {
   });
 
   const names = locks.write && [...locks.read, ...locks.write];
-  print("held", ...(names?.map((name) => hold.fences.get(name)) ?? [hold.fence]));
+  const levels = hold.pathFences?.flatMap((it) => [it.path, it.token, it.isAncestor]) ?? [];
+  print("held", ...(names?.map((name) => hold.fences.get(name)) ?? [hold.fence]), ...levels);
   if (command === "watch") watch(hold);
   if (command === "overstay") {
     const line = told();

@@ -138,6 +138,31 @@ def test_path_lock_covers_the_paths_below_it(client, name):
         assert [is_granted(client.path_lock(it).read) for it in paths] == [False, False, True]
 
 
+def test_path_fences_reject_an_earlier_holder_of_a_descendant(client, name):
+    with client.path_lock(f"/{name}//a").write() as earlier:
+        pass
+    with client.path_lock(name).write() as later:
+        pass
+
+    root, parent, own = earlier.fences
+    assert (root.path, root.is_ancestor) == (b"/", True)
+    assert (parent.path, parent.is_ancestor) == (name.encode(), True)
+    assert own == (f"{name}/a".encode(), earlier.fence, False)
+    assert parent.token < later.fences[-1].token
+
+
+def test_path_fences_follow_an_upgrade(client, name):
+    with client.path_lock(f"{name}/a").read() as guard:
+        before = guard.fences
+        guard.upgrade()
+        assert before[-1].token < guard.fences[-1].token == guard.fence
+
+
+def test_only_a_path_guard_has_fences(client, name):
+    with client.rw_lock(name).write() as guard, pytest.raises(rmlock.UsageError, match="path"):
+        _ = guard.fences
+
+
 def test_path_guard_upgrades_and_downgrades(client, name):
     parent = client.path_lock(name)
     with client.path_lock(f"{name}/a").read() as guard:

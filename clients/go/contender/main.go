@@ -39,6 +39,7 @@ func duration(key string) time.Duration {
 }
 
 func acquire(ctx context.Context, name string, options rmlock.Options) (*rmlock.Hold, error) {
+	options.Type = setting("type")
 	if setting("api") == "function" {
 		return rmlock.Acquire(ctx, address, name, options)
 	}
@@ -71,6 +72,10 @@ func printTokens(hold *rmlock.Hold) {
 	}
 	if len(words) == 1 {
 		words = append(words, hold.Fence())
+	}
+	fences, _ := hold.PathFences()
+	for _, fence := range fences {
+		words = append(words, fence.Path, fence.Token, fence.IsAncestor)
 	}
 	fmt.Println(words...)
 }

@@ -4,7 +4,7 @@
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use rm_test_support::cli::{Daemon, rmctl};
+use rm_test_support::cli::{Daemon, RMCTL, rmctl};
 use rm_test_support::net::Raw;
 use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
 use rustix::process::Signal;
@@ -160,6 +160,48 @@ fn error_does_not_repeat_a_huge_name() {
     }
 }
 
+/// Returns the message of a command line that must fail with 64.
+#[track_caller]
+fn usage_error(line: &str) -> String {
+    let mut command = rmctl(&Vec::from_iter(line.split(' ')));
+    // An empty variable counts as unset.
+    command.env("RM_ENDPOINTS", "");
+    let output = finish(command);
+    assert_eq!(code(&output), Some(64), "{line}");
+    stderr(&output)
+}
+
+#[test]
+fn command_without_its_separator_gets_both_corrections() {
+    for name in ["job", "--name job", "--name=job", "job --name b -n"] {
+        for (program, rest) in [
+            ("psql", "-h db"),
+            ("psql", "-U ann"),
+            ("psql", "-c false"),
+            ("ssh", "-n -- false"),
+            ("make", "--help"),
+        ] {
+            let text = usage_error(&format!("lock {name} {program} {rest}"));
+            for flag in ["--", "--name"] {
+                let line = format!("rmctl lock {name} {flag} {program} {rest}\n");
+                assert!(text.contains(&line), "{text}");
+            }
+        }
+    }
+}
+
+#[test]
+fn command_that_takes_the_place_of_the_name_gets_no_help() {
+    for line in [
+        "lock psql -h db",
+        "lock --label job df -h",
+        "op run --exclusive db psql -h db",
+    ] {
+        let text = usage_error(line);
+        assert!(text.contains("put -- before the command"), "{text}");
+    }
+}
+
 #[test]
 fn invalid_name_is_a_usage_error_with_reason() {
     let daemon = Daemon::start();
@@ -197,6 +239,36 @@ fn environment_has_lock_mode_and_increasing_fencing_token() {
         fences.push(words[2].parse::<u64>().expect("a number"));
     }
     assert!(fences.is_sorted_by(|a, b| a < b), "{fences:?}");
+}
+
+/// Returns `RM_PATH_FENCES` of a command under `call`.
+fn path_fences(daemon: &Daemon, call: &[&str]) -> String {
+    let print = ["--", "sh", "-c", r#"printf %s "${RM_PATH_FENCES-unset}""#];
+    stdout(&daemon.run(&[&["lock"], call, &print].concat()))
+}
+
+#[test]
+fn path_fences_reject_an_earlier_holder_of_a_descendant() {
+    let daemon = Daemon::start();
+    let levels = |path| {
+        let text = path_fences(&daemon, &["--type=path", path]);
+        let lines = text.lines().map(|it| it.split_once(' ').expect("a path"));
+        let levels =
+            lines.map(|(token, path)| (path.to_owned(), token.parse::<u64>().expect("a token")));
+        levels.collect::<(Vec<String>, Vec<u64>)>()
+    };
+
+    let (paths, earlier) = levels("/all users//a\nb");
+    assert_eq!(paths, ["/", "all users", r"all users/a\x0ab"]);
+    let (paths, later) = levels("all users");
+    assert_eq!(paths, ["/", "all users"]);
+    assert!(earlier[1] < later[1], "{earlier:?} {later:?}");
+}
+
+#[test]
+fn path_fences_describe_only_the_innermost_call() {
+    let call = ["--type=path", "a", "--", &RMCTL, "lock", "b"];
+    assert_eq!(path_fences(&Daemon::start(), &call), "unset");
 }
 
 #[test]

@@ -34,7 +34,7 @@ from ._errors import (
     UsageError,
 )
 from ._group import GroupRequest, Guards
-from ._methods import Writer
+from ._methods import PathFence, Writer
 from ._mutex import AsyncLock, AsyncRLock, Lock, RLock
 from ._native import Guard, PathLock, Request, RwLock, Semaphore, Tls, TypedLock
 
@@ -53,6 +53,7 @@ __all__ = [
     "Lock",
     "Lost",
     "NotAllowed",
+    "PathFence",
     "PathLock",
     "RLock",
     "Refused",

@@ -12,7 +12,7 @@ use rm_core::error::LostReason;
 use rm_core::id::{Boot, ResourceKey, TypeId};
 use rm_core::message::BlockerKind;
 use rm_core::resource::ResourceType as _;
-use rm_core::runtime::{Domain, Holder};
+use rm_core::runtime::{Domain, Holder, PathFence};
 use rm_node::Client;
 use rm_node::internal::any_lock::AnyMode;
 use rm_node::internal::{BEFORE_RESTART, ClientExt as _};
@@ -400,6 +400,14 @@ impl Taken {
                 let tokens = working.tokens.iter();
                 tokens.map(|(name, token)| (&name[..], *token)).collect()
             }
+        }
+    }
+
+    /// Returns the tokens of all levels of a path, or an empty list for another type.
+    pub(crate) fn path_fences(&self) -> Vec<PathFence> {
+        match &self.guards {
+            Guards::InTurn(guards, _) => guards.path_fences(),
+            Guards::ReadWrite(..) | Guards::Files(_) | Guards::Operation(_) => Vec::new(),
         }
     }
 

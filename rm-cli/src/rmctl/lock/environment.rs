@@ -1,8 +1,8 @@
 //! The environment variables that describe the held locks to the command.
 //!
-//! Calls to `rmctl lock` can be nested. `RM_LOCK`, `RM_MODE` and `RM_FENCE` describe only the
-//! innermost call. `RM_HOLDS` has one line for each enclosing call that holds fencing tokens,
-//! outermost first:
+//! Calls to `rmctl lock` can be nested. `RM_LOCK`, `RM_MODE`, `RM_FENCE` and `RM_PATH_FENCES`
+//! describe only the innermost call. `RM_HOLDS` has one line for each enclosing call that holds
+//! fencing tokens, outermost first:
 //!
 //! ```text
 //! TYPE ENDPOINT,ENDPOINT OPERATION NAME=TOKEN NAME=TOKEN
@@ -21,6 +21,7 @@ use std::process::Command;
 
 use rm_core::id::TypeId;
 use rm_core::resource::ResourceType as _;
+use rm_core::runtime::PathFence;
 use rm_node::Address;
 
 use super::acquire::Taken;
@@ -113,6 +114,10 @@ pub(crate) fn export(taken: &Taken, command: &mut Command) {
     let names: Vec<_> = fences.iter().map(|(name, _)| *name).collect();
     command.env("RM_LOCK", OsString::from_vec(names.join(&b'\n')));
     command.env("RM_MODE", taken.mode());
+    match &taken.path_fences()[..] {
+        [] => command.env_remove("RM_PATH_FENCES"),
+        fences => command.env("RM_PATH_FENCES", path_fence_lines(fences)),
+    };
     if !taken.is_fenced() {
         command.env_remove("RM_FENCE");
         return;
@@ -149,6 +154,18 @@ pub(crate) fn export(taken: &Taken, command: &mut Command) {
     if let Some(boot) = taken.boot {
         command.env(CALLS, nesting::calls_for_command(boot));
     }
+}
+
+/// Formats each level of a path as a line `TOKEN PATH`.
+///
+/// A store must get the same path from every interface, so only a line break is escaped.
+fn path_fence_lines(fences: &[PathFence]) -> OsString {
+    let lines = fences.iter().map(|fence| {
+        let parts = Vec::from_iter(fence.path.split(|byte| *byte == b'\n'));
+        let token = format!("{} ", fence.token).into_bytes();
+        [token, parts.join(&br"\x0a"[..])].concat()
+    });
+    OsString::from_vec(Vec::from_iter(lines).join(&b'\n'))
 }
 
 /// Resolves `endpoints` to addresses that remain valid if the working directory changes.

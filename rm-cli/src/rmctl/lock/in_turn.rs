@@ -7,6 +7,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use rm_core::id::ResourceKey;
+use rm_core::runtime::PathFence;
 use rm_node::Client;
 use rm_node::internal::any_lock::{AnyGuard, AnyMode};
 use rm_rwlock::all::{LockAllError, LostLock};
@@ -54,6 +55,12 @@ impl GuardsInTurn {
     pub(crate) fn fences(&self) -> impl Iterator<Item = (&[u8], u64)> {
         let held = self.held.iter();
         held.map(|(name, guard)| (&name[..], guard.fence()))
+    }
+
+    /// Returns the tokens of all levels of a path, or an empty list for another type.
+    pub(crate) fn path_fences(&self) -> Vec<PathFence> {
+        let held = self.held.iter();
+        held.flat_map(|(_, guard)| guard.path_fences()).collect()
     }
 
     /// Returns how much longer all the locks are valid, or `None` if no lease limits them.

@@ -139,6 +139,7 @@ fn conforms(value: &Value, schema: &Value) -> bool {
     let listed = |key: &str| schema[key].as_array().cloned().unwrap_or_default();
     match (value, schema["type"].as_str()) {
         (Value::Null, kind) => kind.is_none() || schema["nullable"] == true,
+        (Value::Bool(_), Some("boolean")) => true,
         (Value::Number(number), Some("integer")) => number.is_u64(),
         (Value::String(_), Some("string")) => {
             listed("enum").is_empty() || listed("enum").contains(value)

@@ -39,6 +39,7 @@ fn holds_of_each_type_keep_their_tokens() {
                 (200, &first["fence"], &first["fences"]),
                 "{answer}"
             );
+            assert_eq!(answer["path_fences"], first["path_fences"]);
         }
     }
 

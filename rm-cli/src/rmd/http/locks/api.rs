@@ -15,7 +15,7 @@ use serde_json::json;
 use super::holds::{HoldEnd, HoldKey, HoldStatus, KnownState, NotStarted};
 use super::proxied::HoldRefusal;
 use super::request::HoldRequest;
-use super::target::FenceField;
+use super::target::FenceFields;
 use super::{ApiCaller, LockApi, NAMES_MAX, now};
 use crate::io::output::{escape_text, millis, readable};
 use crate::rmd::http::access;
@@ -41,7 +41,7 @@ enum StateBody<'a> {
     Waiting,
     Held {
         #[serde(flatten)]
-        fence: FenceField,
+        fence: FenceFields,
         valid_ms: u64,
     },
     Lost {

@@ -8,9 +8,9 @@ use rm_core::modes::DeclaredType;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::AcquireError;
 use rm_node::internal::any_lock::AnyMode;
-use rm_rwlock::RwLockType;
 use rm_rwlock::all::{LOCKS_MAX, LockSpec};
-use rm_types::SemaphoreType;
+use rm_rwlock::{LockMode, RwLockType};
+use rm_types::{PathType, SemaphoreType};
 use serde::Serialize;
 
 use super::body::{HoldBody, ListedLock};
@@ -33,13 +33,29 @@ pub(super) struct TargetPart {
     pub(super) mode: AnyMode,
 }
 
-/// The fencing tokens of a hold, as a field of a response.
+/// The fencing tokens of a hold, as fields of a response.
 #[derive(Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum FenceField {
-    Fence(String),
+#[serde(untagged)]
+pub(super) enum FenceFields {
+    One {
+        fence: String,
+    },
+    Path {
+        fence: String,
+        path_fences: Vec<LevelFence>,
+    },
     /// The token of each element of the field `locks`.
-    Fences(Vec<String>),
+    Several {
+        fences: Vec<String>,
+    },
+}
+
+/// The token of a path or of one of its ancestors.
+#[derive(Serialize)]
+pub(super) struct LevelFence {
+    path: String,
+    token: String,
+    is_ancestor: bool,
 }
 
 impl HoldTarget {
@@ -119,17 +135,45 @@ impl HoldTarget {
         Ok(resources)
     }
 
-    /// Arranges the tokens of the parts as the caller expects them.
-    pub(super) fn fence_field(&self, fences: &[u64]) -> FenceField {
-        let text = |&index: &usize| fences[index].to_string();
-        match &self.listed {
-            Some(listed) => FenceField::Fences(listed.iter().map(text).collect()),
-            None => FenceField::Fence(text(&0)),
+    /// Arranges the tokens of a held lock as the caller expects them.
+    pub(super) fn fence_fields(&self, tokens: &[u64]) -> FenceFields {
+        let text = |&index: &usize| tokens[index].to_string();
+        if let Some(listed) = &self.listed {
+            let fences = listed.iter().map(text).collect();
+            return FenceFields::Several { fences };
+        }
+
+        let fence = text(&0);
+        match self.parts[0].path_fences(tokens[0], &tokens[1..]) {
+            Some(path_fences) => FenceFields::Path { fence, path_fences },
+            None => FenceFields::One { fence },
         }
     }
 }
 
 impl TargetPart {
+    /// Pairs each level of a path with its token. Returns `None` for another type, and for a hold
+    /// from 0.2.0, which lacks the tokens of its `ancestors`.
+    fn path_fences(&self, own: u64, ancestors: &[u64]) -> Option<Vec<LevelFence>> {
+        let AnyMode::Path(mode) = self.mode else {
+            return None;
+        };
+        let levels = PathType::steps(self.name.as_bytes(), mode != LockMode::Read).ok()?;
+        if levels.len() != ancestors.len() + 1 {
+            return None;
+        }
+
+        let fences = levels
+            .iter()
+            .enumerate()
+            .map(|(depth, (path, _))| LevelFence {
+                path: String::from_utf8_lossy(path).into_owned(),
+                token: ancestors.get(depth).unwrap_or(&own).to_string(),
+                is_ancestor: depth < ancestors.len(),
+            });
+        Some(fences.collect())
+    }
+
     fn lock(
         declared: &[DeclaredType],
         name: &str,
