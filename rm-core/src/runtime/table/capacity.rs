@@ -36,8 +36,8 @@ const RECALLS_MAX: usize = 4;
 /// Maximum number of resources that one request visits to find those loans.
 const VISITS_MAX: usize = 8;
 
-/// The factor by which claims may exceed a limit. A refused claim ends holds, and a failover can
-/// double the loans of a member.
+/// The factor by which claims may exceed a debtor's quota. A refused claim ends holds, and a
+/// failover can double the loans of a member.
 const CLAIM_FACTOR: u64 = 2;
 
 /// A limit on the number of resources.
@@ -103,9 +103,13 @@ impl<T: ResourceType> Table<T> {
         };
 
         // An empty claim protects no hold, and a want could follow it into the new resource.
-        match claim.amount.read::<T::Credit>() {
-            Ok(amount) if !amount.is_empty() => self.value_of(limit).saturating_mul(CLAIM_FACTOR),
-            Ok(_) | Err(_) => self.value_of(limit),
+        let amount = claim.amount.read::<T::Credit>();
+        let may_protect_hold = amount.is_ok_and(|amount| !amount.is_empty());
+        match (may_protect_hold, limit) {
+            (false, _) => self.value_of(limit),
+            (true, ResourceLimit::Quota) => self.value_of(limit).saturating_mul(CLAIM_FACTOR),
+            // The former root has admitted the loan, and inherited ledgers exceed this limit too.
+            (true, ResourceLimit::Table) => u64::MAX,
         }
     }
 
