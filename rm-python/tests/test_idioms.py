@@ -84,7 +84,7 @@ def test_timeout_describes_the_holder(lock, other):
 
 def test_lost_has_the_reason_of_the_operator(lock, address, name):
     guard = lock.write().acquire()
-    rmctl(address, "release", "--force", "--reason", "ticket-7", name)
+    rmctl(address, "release", "--force", "--now", "--reason", "ticket-7", name)
     assert guard.wait_lost(DEADLINE)
     with pytest.raises(rmlock.Lost, match="ticket-7") as raised:
         guard.release()

@@ -67,7 +67,7 @@ def test_server_restart(holder: Holder, folder: str, name: str) -> None:
 
 def test_lost_lock(holder: Holder, address: str, name: str, other: rmlock.RwLock) -> None:
     with holder("input(); guard.check()") as child:
-        rmctl(address, "release", "--force", "--reason", "test", name)
+        rmctl(address, "release", "--force", "--now", "--reason", "test", name)
         assert name in child.stdout.readline()
 
         print(file=child.stdin, flush=True)

@@ -3,12 +3,10 @@
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
-use rm_core::id::Order;
 use rm_core::inspect::LongWait;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::standbys;
 use super::why::graph::{Graph, Possession, Precision};
 use super::why::render;
 use crate::io::output::{hex, millis, readable};
@@ -59,7 +57,7 @@ impl Contention {
     pub(crate) async fn of(servers: &mut Servers, mut waits: Vec<&LongWait>, limit: usize) -> Self {
         waits.sort_by_key(|wait| Reverse(wait.age));
         let mut locks: Vec<(&LongWait, u64)> = Vec::new();
-        for &wait in &waits {
+        for wait in waits {
             let is_same = |it: &LongWait| (it.type_id, &it.key) == (wait.type_id, &wait.key);
             match locks.iter().position(|(first, _)| is_same(first)) {
                 Some(place) => locks[place].1 += 1,
@@ -73,8 +71,7 @@ impl Contention {
             if started.elapsed() < QUERY_TIME_MAX
                 && let Ok(Some(view)) = servers.show(longest.type_id, &longest.key).await
             {
-                let standbys = standbys::find(servers, &view, &waits).await;
-                line.complete(&Graph::new(view), &standbys);
+                line.complete(&Graph::new(view));
             }
             contended.push(line);
         }
@@ -105,15 +102,20 @@ impl ContendedLine {
         }
     }
 
-    /// Adds the holders and the whole queue, except the `standbys`.
-    fn complete(&mut self, graph: &Graph, standbys: &[Order]) {
-        let count = graph.queue.count.saturating_sub(standbys.len() as u64);
+    /// Adds the holders and the whole queue, except its standbys.
+    fn complete(&mut self, graph: &Graph) {
+        let standbys = graph.waits.iter().filter(|wait| wait.is_standby).count();
+        let count = graph.queue.count.saturating_sub(standbys as u64);
         if count >= self.waiting || graph.omitted == 0 {
             self.waiting = count;
             self.waiting_precision = graph.queue.precision;
         }
-        let waits = (graph.waits.iter()).filter(|wait| !standbys.contains(&wait.order));
-        let ages = waits.map(|wait| millis(wait.age));
+
+        let ages = graph
+            .waits
+            .iter()
+            .filter(|wait| !wait.is_standby)
+            .map(|wait| millis(wait.age));
         self.waited_ms = ages.fold(self.waited_ms, u64::max);
 
         let first = graph.holders_by_relevance().first().copied();

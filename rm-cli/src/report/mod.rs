@@ -4,7 +4,6 @@ pub(crate) mod contended;
 pub(crate) mod long_wait;
 pub(crate) mod members;
 pub(crate) mod resource;
-mod standbys;
 pub(crate) mod status;
 pub(crate) mod usage;
 pub(crate) mod why;

@@ -18,6 +18,7 @@ mod polls;
 mod recipes;
 mod release;
 mod restarts;
+mod revoked_holders;
 mod scenarios;
 #[cfg(feature = "tls-ring")]
 mod setup;

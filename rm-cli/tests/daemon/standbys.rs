@@ -73,6 +73,22 @@ async fn top_leaves_standbys_out_of_the_queue_of_a_contended_lock() {
     assert!(longest <= before_plain.elapsed(), "{top}");
 }
 
+#[test]
+fn standby_at_an_agent_hides_no_waiter() {
+    let daemon = Daemon::start();
+    let agent = Daemon::start_with(&["--creditor", &daemon.address]);
+    let _holder = daemon.hold(&["x"], "read line");
+    let _standby =
+        Running::start(agent.rmctl(&["lock", "--standby", "--label=idle", "x", "--", "true"]));
+    until_waiting(&daemon, "x", "idle");
+    let _plain = Running::start(agent.rmctl(&["lock", "x", "--", "true"]));
+
+    wait_until("top counts one waiter", || {
+        let top = objects(&daemon.run(&["--json", "top", "--interval=50ms"])).remove(0);
+        top["contended"][0]["waiting"] == 1
+    });
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn why_shows_the_owner_of_a_role_and_of_a_shard() {
     let daemon = Daemon::start();

@@ -140,7 +140,7 @@ fn lost_lockspace_is_neither_listed_nor_in_the_files() {
         .join("rm/dlm.config/dlm/cluster/spaces/default");
     assert!(files.exists());
     server.run(&[
-        "release", "--force", "--type", "dlm", "--reason", "test", "default/",
+        "release", "--force", "--now", "--type", "dlm", "--reason", "test", "default/",
     ]);
     wait_until("the files are removed", || !files.exists());
     assert!(objects(&rmctl_dlm(&host, &["ls"])).is_empty());

@@ -397,6 +397,13 @@ impl Note {
         self
     }
 
+    pub(crate) fn without_standby(mut self: Arc<Self>) -> Arc<Self> {
+        let note = Arc::make_mut(&mut self);
+        note.extras().is_standby = false;
+        note.rare.take_if(|rare| **rare == NoteExtras::default());
+        self
+    }
+
     /// Returns `true` if the request is a standby.
     #[doc(hidden)]
     #[must_use]

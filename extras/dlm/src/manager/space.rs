@@ -9,6 +9,8 @@ use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use rm_core::driver::Driver;
+use rm_core::error::LostReason;
+use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Domain, LockTransaction};
 use rm_process::Unpoisoned as _;
 use thiserror::Error;
@@ -23,6 +25,7 @@ use super::orphans::OrphanedLocks;
 use super::rules::ManagerRules;
 use super::session::{LockOwner, Owned};
 use super::transactions::Transactions;
+use crate::credit::DlmType;
 use crate::lock::DlmLock;
 
 /// The separator between the parts of a lock's full name: lockspace, incarnation number and lock. A
@@ -160,6 +163,8 @@ impl Manager {
     ) -> Self {
         // Persistent locks protect work that continues after their owner has exited.
         Driver::of(&domain).outlive_process();
+        // The manager drops a lost guard at once, while a program or a volume may still use it.
+        Driver::of(&domain).outlast_revoked_guards(DlmType::ID);
         Self {
             node: Arc::new(ManagerHost {
                 domain,
@@ -305,10 +310,12 @@ impl Manager {
         incarnation::announce(&lock).await;
     }
 
-    /// Returns `true` if any lock is held, including persistent locks whose owner has exited.
+    /// Returns `true` if any lock is held. That includes persistent locks whose owner has exited,
+    /// and revoked locks until their deadline.
     #[must_use]
     pub fn holds_any(&self) -> bool {
         self.node.locks().any(|lock| lock.is_held())
+            || Driver::of(&self.node.domain).has_outlasting_holds()
     }
 
     /// Returns how long all held locks stay valid if no lease is renewed, or `None` if no lease
@@ -430,6 +437,11 @@ impl Space {
     /// recreated the lockspace, and this node's locks no longer exclude them.
     pub(super) fn is_valid(&self) -> bool {
         self.presence.guard.is_valid()
+    }
+
+    /// Returns `true` if an operator or a changed rule has revoked this node's membership.
+    pub(super) fn is_revoked(&self) -> bool {
+        self.presence.guard.why_lost() == Some(LostReason::Revoked)
     }
 
     /// Returns how long this node stays in the lockspace if no lease is renewed.

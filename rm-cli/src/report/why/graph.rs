@@ -39,6 +39,8 @@ pub(crate) struct Graph {
     /// Human-readable reasons why there may be unreported holders.
     pub(crate) doubts: Vec<String>,
     pub(crate) fence: u64,
+    /// Whether a forced release waits for some of the holders.
+    pub(crate) is_revoked: bool,
 }
 
 /// The number of requests that wait for a resource.
@@ -126,6 +128,7 @@ pub(crate) struct GraphWait {
     pub(crate) order: Order,
     /// Whether this is a conversion request from an existing holder.
     pub(crate) converts: bool,
+    pub(crate) is_standby: bool,
     /// Indices of the nearest older requests that this request is queued behind.
     pub(crate) behind: Vec<usize>,
     /// Indices of the holders that this request waits for.
@@ -247,6 +250,7 @@ impl Graph {
                     order: entry.order?,
                     converts: entry.converts
                         || rm_dlm::manager::is_conversion(entry.order?, &entry.label),
+                    is_standby: entry.is_standby,
                     // Keep only older requests, so that a faulty report cannot create a cycle.
                     behind: behind.filter(|&older| older < index).collect(),
                     holders: blocking.map(|(holder, _)| holder).collect(),
@@ -264,6 +268,7 @@ impl Graph {
             omitted: view.omitted,
             doubts: Vec::new(),
             fence: view.fence,
+            is_revoked: view.entries.iter().any(|entry| entry.is_revoked),
         }
     }
 

@@ -7,13 +7,17 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use rm_core::id::ResourceKey;
-use rm_core::runtime::PathFence;
+use rm_core::runtime::{AcquireError, PathFence};
 use rm_node::Client;
 use rm_node::internal::any_lock::{AnyGuard, AnyMode};
 use rm_rwlock::all::{LockAllError, LostLock};
 
 /// The shortest timeout of a request that may wait.
 const LAST_CHANCE: Duration = Duration::from_nanos(1);
+
+/// How long a request waits before the locks that precede it are watched. Watching them during every
+/// round trip would take quadratic time.
+const WATCH_DELAY: Duration = Duration::from_millis(100);
 
 /// The held locks and their names.
 #[derive(Debug)]
@@ -32,23 +36,38 @@ impl GuardsInTurn {
         wait: Option<Duration>,
     ) -> Result<Self, LockAllError> {
         let started = Instant::now();
-        let mut held = Vec::with_capacity(names.len());
+        let mut guards = Self {
+            held: Vec::with_capacity(names.len()),
+        };
         for name in names {
             // A request whose time is up is still not a try request.
             let left = |wait: Duration| {
                 wait.saturating_sub(started.elapsed())
                     .max(wait.min(LAST_CHANCE))
             };
-            let guard = lock
-                .acquire(client.domain(), name, label, wait.map(left), Duration::ZERO)
-                .await;
+            let request =
+                lock.acquire(client.domain(), name, label, wait.map(left), Duration::ZERO);
+
+            // A forced release waits for the guards that it has revoked.
+            let lost = async {
+                tokio::time::sleep(WATCH_DELAY).await;
+                guards.lost().await
+            };
+            let guard = tokio::select! {
+                guard = request => guard,
+                LostLock { name, why } = lost => {
+                    let why = AcquireError::SessionLost(why);
+                    return Err(LockAllError::Lock { name, why });
+                }
+            };
+
             let guard = guard.map_err(|why| LockAllError::Lock {
                 name: name.as_bytes().to_vec(),
                 why: why.waited_in_all(started.elapsed()),
             })?;
-            held.push((name.as_bytes().to_vec(), guard));
+            guards.held.push((name.as_bytes().to_vec(), guard));
         }
-        Ok(Self { held })
+        Ok(guards)
     }
 
     /// Returns each lock name with its fencing token.

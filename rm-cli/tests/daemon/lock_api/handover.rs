@@ -165,8 +165,9 @@ fn writer_gets_a_lock_whose_reader_was_revoked_during_the_restart() {
     );
 
     api.terminate();
-    let mut release = server.rmctl(&["release", "a", "--force", "--reason", "T-7"]);
-    assert_eq!(release.output().unwrap().status.code(), Some(1));
+    let release = server.rmctl(&["release", "a", "--force", "--reason", "T-7"]);
+    let report = Running::start(release).lines.find("has not returned it");
+    assert!(report.is_some());
     let api = Api::start(&server, &dir, &[]);
     while api.renew(&reader, "held").0 == 200 {}
     assert_eq!(api.delete(&reader), 410);

@@ -27,7 +27,7 @@ fn late_write(servers: &ObjectServers, locks: &Daemon, outer: &[&str], inner: &s
         "rw-lock"
     };
     ok(&locks.run(&[
-        "release", "--force", "--reason", "r", "--type", type_name, "outer",
+        "release", "--force", "--now", "--reason", "r", "--type", type_name, "outer",
     ]));
     let mut successor = locks.hold(outer, "read line");
     job.close_stdin();

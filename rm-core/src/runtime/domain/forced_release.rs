@@ -25,9 +25,9 @@ impl Domain {
     /// Revokes the loans of a resource, even if they are in use. `reason` describes who is revoking
     /// them and why. Returns the loans that existed before the call.
     ///
-    /// * [`Force::Polite`] asks the debtors to return their loans. Their holders lose their holds,
-    ///   and the credit is returned together with the highest fencing token used. Mutual exclusion
-    ///   is preserved. An unreachable debtor keeps its loan until its lease expires.
+    /// * [`Force::Polite`] asks the debtors to return their loans. Their guards are lost at once.
+    ///   The credit returns when a debtor has dropped those guards, or at their deadline, so mutual
+    ///   exclusion is preserved. An unreachable debtor keeps its loan until its lease expires.
     /// * [`Force::Now`] closes the loans immediately. Later fencing tokens are larger than any that
     ///   the debtors can have issued. Reachable debtors are notified, but there is no guarantee
     ///   that their holders have stopped.
@@ -65,6 +65,21 @@ impl Driver<'_> {
     /// revokes the loans of its debtors.
     pub fn give_up_loans(self, reason: &Arc<str>) {
         self.each(|table| table.give_up_loans(reason));
+    }
+
+    /// Declares that work under the holds of a type can outlast their guards. The credit of a
+    /// revoked hold then stays held until the hold's deadline.
+    pub fn outlast_revoked_guards(self, type_id: TypeId) {
+        if !self.is_inherited() {
+            self.context().outlasting.add_type(type_id);
+        }
+    }
+
+    /// Returns `true` if the deadline of such a revoked hold has not passed.
+    #[must_use]
+    pub fn has_outlasting_holds(self) -> bool {
+        let context = self.context();
+        context.host.now() < context.outlasting.until()
     }
 
     /// Returns the current loans of a resource.

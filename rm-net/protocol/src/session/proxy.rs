@@ -6,10 +6,10 @@
 //! `s + local_validity(T)`, and the proxy keeps its guard until `r + wait(T)`.
 //!
 //! `T` ends no later than the guard's validity, so the caller is safe even if the proxy dies. The
-//! proxy must also keep its *credit* until the caller's deadline: it defers revocations, and neither
-//! ends its session nor offers a proof of its exit. A proxy that restarts stops answering before it
-//! saves its leases, and its successor resumes the session only if it has restored every guard.
-//! `tests/lease_sim/caller.rs` breaks each rule.
+//! proxy must also keep its *credit* until the caller's deadline: it keeps revoked guards, and
+//! neither ends its session nor offers a proof of its exit. A proxy that restarts stops answering
+//! before it saves its leases, and its successor resumes the session only if it has restored every
+//! valid guard. `tests/lease_sim/caller.rs` breaks each rule.
 //!
 //! # Pauses
 //!

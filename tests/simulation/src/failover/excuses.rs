@@ -68,6 +68,8 @@ pub(super) struct ResourceExcuses {
     pub(super) untyped_at: Option<Time>,
     /// The time of the latest forced release or rightly refused claim.
     pub(super) released_at: Option<Time>,
+    /// Whether a root has rightly refused the claim of a loan that no operator has revoked.
+    pub(super) has_refused_valid_loan: bool,
 }
 
 /// What the faults excuse for one process.

@@ -93,6 +93,9 @@ impl PartialAnswer {
                 if known.amount.is_empty() {
                     known.amount = entry.amount;
                 }
+                // A want lacks the mark while it also stands for an ordinary request.
+                known.is_standby |= entry.is_standby;
+
                 let blockers = entry.behind.into_iter().take(EDGES_MAX);
                 let blockers = blockers.filter(|order| !known.behind.contains(order));
                 let space = EDGES_MAX.saturating_sub(known.behind.len());

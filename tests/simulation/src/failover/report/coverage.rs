@@ -23,6 +23,8 @@ pub enum Check {
     Claims,
     /// No debtor uses a closed loan for longer than the operator was told.
     ClosedLoans,
+    /// The holds that an operator has revoked end by the time that the operator was told.
+    RevokedHolds,
     /// A request fails only for a cause.
     Denials,
     /// No newer request overtakes the oldest one.
