@@ -10,7 +10,7 @@ use rm_core::view::View;
 use rm_node::internal::{
     OperatorExt as _, TransportExt as _, WarningKind, first_success, host_name,
 };
-use rm_node::{Operator, Transport};
+use rm_node::{InspectError, Operator, Transport};
 
 use super::endpoints::transport;
 use crate::io::exit::{Exit, Failure};
@@ -124,7 +124,8 @@ pub(crate) async fn order(
     };
     let (_, mut operator) = open_first(addresses).await?;
     for _ in 0..HOPS_MAX {
-        match operator.order(command.clone()).await? {
+        let outcome = operator.order(command.clone()).await;
+        match outcome.map_err(unanswered_command)? {
             Outcome::Elsewhere {
                 node,
                 address: next,
@@ -151,6 +152,15 @@ pub(crate) async fn order(
     }
     let error = "the servers keep redirecting the command to each other, because their views currently differ";
     Err(Failure::unavailable(error).hint("try again in a few seconds"))
+}
+
+/// Describes a failure that happened after a command was sent.
+fn unanswered_command(error: InspectError) -> Failure {
+    match error {
+        InspectError::NotAllowed { .. } => error.into(),
+        _ => Failure::from(error)
+            .hint("the command may have taken effect, so check the state before you repeat it"),
+    }
 }
 
 /// Connects to `address`, which a server with the view `known` has named as a member's address.

@@ -85,11 +85,11 @@ pub(super) async fn collect_idle_credit(node: &Node, signals: &mut Signals) {
 }
 
 /// Waits up to `within` for the agent's clients to release their locks. If some are still held,
-/// also waits for the answers to the agent's claims, which a successor could not complete.
+/// also waits for the agent's claims and their consequences, which a successor could not continue.
 pub(super) async fn recall_idle_loans(node: &Node, within: Duration, signals: &mut Signals) {
     let recalled = async {
         let _ = tokio::time::timeout(within.max(RECALL_MIN), node.recall_idle_loans()).await;
-        let must_wait = || Driver::of(node.domain()).is_claiming() && node.totals().loans > 0;
+        let must_wait = || Driver::of(node.domain()).is_recovering() && node.totals().loans > 0;
         if !must_wait() {
             return;
         }

@@ -5,6 +5,7 @@ use std::time::Instant;
 use rm_test_support::cli::Daemon;
 use rm_test_support::process::{Running, code, stdout};
 use rm_test_support::wait::wait_until;
+use rustix::process::Signal;
 
 const RELEASE: [&str; 4] = ["release", "--force", "--reason=r", "x"];
 
@@ -73,14 +74,19 @@ fn release_fails_if_the_server_stops_answering() {
 
 #[test]
 fn release_now_ends_the_wait_at_the_holders_relay() {
-    let server = Daemon::start();
-    let relay = Daemon::start_with(&["--creditor", &server.address]);
-    let _holder = stubborn_holder(&relay);
-    let mut waiter = waiter(&relay);
-    let _release = waiting_release(&server);
+    for is_frozen in [false, true] {
+        let server = Daemon::start();
+        let relay = Daemon::start_with(&["--creditor", &server.address]);
+        let holder = stubborn_holder(&relay);
+        let mut waiter = waiter(&relay);
+        if is_frozen {
+            holder.signal(Signal::STOP);
+        }
+        let _release = waiting_release(&server);
 
-    server.run(&[&RELEASE[..], &["--now"]].concat());
-    assert!(waiter.end().success());
+        server.run(&[&RELEASE[..], &["--now"]].concat());
+        assert!(waiter.end().success());
+    }
 }
 
 #[test]
@@ -91,7 +97,7 @@ fn why_advises_no_second_release() {
         let _waiter = waiter(&server);
         assert!(why(&server).contains("release --force"));
         if is_frozen {
-            holder.signal(rustix::process::Signal::STOP);
+            holder.signal(Signal::STOP);
         }
 
         let _release = waiting_release(&server);

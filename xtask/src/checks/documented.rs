@@ -135,10 +135,13 @@ fn parsed_by(program: &str, args: &[String]) -> Result<(), String> {
         .args(with_help(args))
         .output();
     let output = output.map_err(|error| error.to_string())?;
-    if output.status.success() {
+    let error = String::from_utf8_lossy(&output.stderr);
+
+    // `rmctl lock` refuses `--help` after a name, but only if it has accepted all other words.
+    if output.status.success() || error.contains("--help cannot follow a name") {
         return Ok(());
     }
-    Err(String::from_utf8_lossy(&output.stderr).into_owned())
+    Err(error.into_owned())
 }
 
 /// Checks that the packages, targets and features named in the arguments exist.

@@ -38,12 +38,20 @@ impl<L> Waiting<L> {
         self.note.as_ref().is_some_and(|note| note.is_standby())
     }
 
-    /// Adopts the mark of a new version of the debtor's want. The wait then counts from `now`.
-    pub(in crate::owner) fn adopt_standby_mark(&mut self, now: Time, note: Option<Arc<Note>>) {
-        if let Some(note) = note.filter(|note| note.is_standby() != self.is_standby()) {
-            self.note = Some(note);
-            self.since = now;
-        }
+    /// Adopts the mark of a new version of the debtor's want. Returns `true` if the mark has changed.
+    /// The wait then counts from `now`.
+    pub(in crate::owner) fn adopt_standby_mark(
+        &mut self,
+        now: Time,
+        note: Option<Arc<Note>>,
+    ) -> bool {
+        let Some(note) = note.filter(|note| note.is_standby() != self.is_standby()) else {
+            return false;
+        };
+
+        self.note = Some(note);
+        self.since = now;
+        true
     }
 }
 

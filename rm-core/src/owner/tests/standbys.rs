@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::units::*;
-use crate::id::{Note, PeerId};
-use crate::message::Message;
+use crate::id::{Note, PeerId, Version};
+use crate::message::{Message, Want};
 use crate::owner::Request;
 use crate::policy::Policy;
 
@@ -18,6 +18,31 @@ fn marks_after(top: &mut UnitsOwner, fx: &Fx) -> Vec<bool> {
             .expect("a valid message");
     }
     top.waiting().map(|request| request.is_standby()).collect()
+}
+
+#[test]
+fn relay_forwards_a_mark_that_arrives_later() {
+    let (mut top, mut relay) = (root(Policy::Exact), debtor(Policy::Exact));
+    top.acquire(NOW, request(1, ALL), &mut Fx::new());
+
+    let unmarked = Arc::new(Note::default());
+    for (version, note) in [(1, Arc::clone(&unmarked)), (2, unmarked.into_standby())] {
+        let Message::Want(plain) = want(2, ALL) else {
+            unreachable!("this is a want");
+        };
+        let is_standby = note.is_standby();
+        let want = Want {
+            version: Version(version),
+            note: Some(note),
+            ..plain
+        };
+
+        let mut fx = Fx::new();
+        relay
+            .on_message(NOW, PeerId(7), Message::Want(want), &mut fx)
+            .expect("a valid message");
+        assert_eq!(marks_after(&mut top, &fx), [is_standby]);
+    }
 }
 
 #[test]

@@ -221,6 +221,13 @@ impl Driver<'_> {
         })
     }
 
+    /// Returns `true` if [`save`](Self::save) must wait for this relay's claims, or for the holders
+    /// of credit whose claim was refused.
+    #[must_use]
+    pub fn is_recovering(self) -> bool {
+        self.is_claiming() || self.may_have_lent_unclaimed()
+    }
+
     /// Returns a resource type that occurs in `saved` and is not registered.
     #[must_use]
     pub fn missing_type(self, saved: &SavedDomain) -> Option<TypeId> {

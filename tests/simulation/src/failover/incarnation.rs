@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use rm_core::driver::Driver;
 use rm_core::handover::report::Report;
-use rm_core::id::Boot;
+use rm_core::id::{Boot, LoanId};
+use rm_core::owner::Owner;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::{Handle, Host};
 use rm_core::time::Time;
@@ -219,6 +220,7 @@ impl<T: ResourceType> Live<T> {
         let local = Local {
             domain: &domain,
             handles: &self.handles,
+            loans_before_cut: self.loans_before_cut().map(<[_]>::to_vec),
         };
 
         let mut is_any_woken = true;
@@ -232,6 +234,18 @@ impl<T: ResourceType> Live<T> {
             is_any_woken = self.callers.iter().any(Caller::is_woken);
         }
         Ok(())
+    }
+
+    fn loans_before_cut(&self) -> Option<&[Option<LoanId>]> {
+        self.borrower.relayed.as_ref()?.loans_before_cut()
+    }
+
+    /// Returns the process's loan from which the credit of its callers stems.
+    pub(super) fn loan_of_callers(&self, resource: usize) -> Option<LoanId> {
+        match self.loans_before_cut() {
+            Some(loans) => loans[resource],
+            None => self.handles[resource].with_owner(Owner::borrowed_loan),
+        }
     }
 
     pub(super) fn listen(&mut self, out: &mut Outbox) -> Result<(), Fault> {
