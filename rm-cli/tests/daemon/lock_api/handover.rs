@@ -228,6 +228,33 @@ mod timed {
     use super::*;
 
     #[test]
+    fn refused_claim_only_delays_the_handover() {
+        use rustix::process::Signal;
+
+        let (mut server, mut api, _dir) = start_at(Daemon::start_with_lease("20s"), &QUICK);
+        let [mut revoked, _other] = ["a", "b"].map(|name| {
+            let lock = ["--endpoints", &api.agent.address, "lock", name];
+            let script = ["-c", "echo held; read line"];
+            let holder = Running::start(server.rmctl(&[&lock[..], &script].concat()));
+            holder.lines.find("held").expect("granted");
+            holder
+        });
+
+        // The agent is slow to claim, so the release precedes its claim.
+        api.agent.child.signal(Signal::STOP);
+        server.signal(Signal::TERM);
+        server.child.wait().expect("a child");
+        server.kill_and_start_again_with(&["--lease", "20s"]);
+        server.run(&["release", "--force", "--now", "--reason=r", "a"]);
+        api.agent.child.signal(Signal::CONT);
+        assert_eq!(revoked.end().code(), Some(113));
+
+        api.terminate();
+        let socket = api.agent.address.strip_prefix("unix:").unwrap();
+        assert!(std::fs::exists(format!("{socket}.handover")).unwrap());
+    }
+
+    #[test]
     fn successor_without_the_api_blocks_the_lock_until_its_deadline() {
         let flags = ["--lease", "4s", "--drain-timeout", "0"];
         let (server, mut api, dir) = start(&flags);
