@@ -7,11 +7,13 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{ArgMatches, FromArgMatches as _};
+use clap::{ArgMatches, Command, CommandFactory as _, FromArgMatches as _};
 use rm_node::internal::mask_password;
 
-use super::parse::definition;
+use super::help::group_commands;
+use super::parse::{refuse, without_empty};
 use super::{LockArgs, OpCommand, Rmctl, RmctlCommand};
+use crate::io::exit::Exit;
 use crate::io::output::{excerpt, join};
 use crate::io::shell::shell_quoted;
 
@@ -22,9 +24,9 @@ const PREFIXES_MAX: usize = 128;
 
 /// The reason why a command line is not run.
 #[derive(Debug)]
-pub(super) struct Refusal {
-    pub(super) error: clap::Error,
-    pub(super) advice: Option<String>,
+struct Refusal {
+    error: clap::Error,
+    advice: Option<String>,
 }
 
 impl From<clap::Error> for Refusal {
@@ -34,8 +36,20 @@ impl From<clap::Error> for Refusal {
     }
 }
 
+/// Parses the arguments of `rmctl`. If this prints the help, the version or a usage error instead,
+/// returns `Err` with the exit code.
+pub(crate) fn parse() -> Result<Rmctl, Exit> {
+    let words = Vec::from_iter(std::env::args_os());
+    parse_unambiguous(&words).map_err(|refusal| refuse(&refusal.error, refusal.advice))
+}
+
+/// Returns the commands and flags of `rmctl`.
+fn definition() -> Command {
+    without_empty(group_commands(Rmctl::command()))
+}
+
 /// Parses the command line `words`.
-pub(super) fn parse_unambiguous(words: &[OsString]) -> Result<Rmctl, Refusal> {
+fn parse_unambiguous(words: &[OsString]) -> Result<Rmctl, Refusal> {
     let error = match definition().try_get_matches_from(words) {
         Ok(matches) => match bare_word_after_name_flag(&matches) {
             Some(word) => unexpected(word),

@@ -18,7 +18,6 @@ mod polls;
 mod recipes;
 mod release;
 mod restarts;
-mod revoked_holders;
 mod scenarios;
 #[cfg(feature = "tls-ring")]
 mod setup;

@@ -12,6 +12,7 @@
 
 mod file;
 mod places;
+mod time_limit;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,9 +23,10 @@ use rm_core::lease::{LEASE_MAX, LEASE_MIN, LeaseTerms};
 use rm_process::Unpoisoned as _;
 use serde::{Deserialize, Serialize};
 
-use self::file::{RecordFile, Urgency, with_time_limit};
+use self::file::{RecordFile, Urgency};
 use self::places::RecordPlace;
 pub use self::places::state_home;
+use self::time_limit::with_time_limit;
 use super::{LOG_TARGET, first_epoch};
 use crate::error::StartError;
 use crate::sys::os;

@@ -6,13 +6,14 @@
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::Path;
-use std::sync::{Arc, Mutex, mpsc};
-use std::thread::{self, sleep};
+use std::sync::{Arc, Mutex};
+use std::thread::sleep;
 use std::time::Duration;
 
 use rm_process::Unpoisoned as _;
 
 use super::places::RecordPlace;
+use super::time_limit::{unresponsive, with_time_limit};
 use crate::sys::durable::{ExclusiveFlock, sync_dir};
 use crate::sys::os;
 
@@ -23,8 +24,6 @@ const SWEEP_MAX: usize = 4_096;
 /// The number of attempts to lock a record, and the pause between two of them.
 const LOCK_ATTEMPTS: u32 = 100;
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
-/// How long a server waits for one access.
-const TIME_LIMIT: Duration = Duration::from_secs(5);
 
 /// A record that this process has locked.
 #[derive(Debug)]
@@ -89,22 +88,6 @@ impl RecordFile {
             Ok(())
         })
     }
-}
-
-/// Runs `access` on a new thread. If the time limit passes, the access may still take effect later.
-pub(super) fn with_time_limit<T: Send + 'static>(
-    access: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    let (sender, outcome) = mpsc::channel();
-    let thread = thread::Builder::new().name("rm-record".into());
-    thread.spawn(move || drop(sender.send(access())))?;
-    outcome
-        .recv_timeout(TIME_LIMIT)
-        .map_err(|_| unresponsive())?
-}
-
-fn unresponsive() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "its file system does not respond")
 }
 
 /// Creates a record again if it has been deleted. The path may only be out of reach, as after

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::file::with_time_limit;
+use super::time_limit::with_time_limit;
 use super::{MissingRecord, naming};
 use crate::sys::os;
 use crate::transport::Address;

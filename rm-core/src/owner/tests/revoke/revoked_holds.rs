@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use super::units::*;
+use super::super::units::*;
 use crate::error::LostReason;
 use crate::id::LoanId;
 use crate::message::Message;
