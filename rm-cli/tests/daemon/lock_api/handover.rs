@@ -231,7 +231,13 @@ mod timed {
     fn refused_claim_only_delays_the_handover() {
         use rustix::process::Signal;
 
-        let (mut server, mut api, _dir) = start_at(Daemon::start_with_lease("20s"), &QUICK);
+        // The server's socket keeps its address across a restart.
+        let dir = tempfile::tempdir().unwrap();
+        let address = format!("unix:{}/server.sock", dir.path().display());
+        let flags = ["--lease", "20s", "--listen", &address];
+        let mut server = Daemon::start_with(&flags);
+        let mut api = Api::at(&[], &address, &dir, &QUICK);
+
         let [mut revoked, _other] = ["a", "b"].map(|name| {
             let lock = ["--endpoints", &api.agent.address, "lock", name];
             let script = ["-c", "echo held; read line"];
@@ -244,7 +250,7 @@ mod timed {
         api.agent.child.signal(Signal::STOP);
         server.signal(Signal::TERM);
         server.child.wait().expect("a child");
-        server.kill_and_start_again_with(&["--lease", "20s"]);
+        server.kill_and_start_again_with(&flags);
         server.run(&["release", "--force", "--now", "--reason=r", "a"]);
         api.agent.child.signal(Signal::CONT);
         assert_eq!(revoked.end().code(), Some(113));
