@@ -31,7 +31,7 @@ def test_blocked_log_handler_delays_no_wait_and_no_os_exit(
     """
     with script(code) as child:
         assert child.stdout.readline() == "holding\n"
-        rmctl(address, "release", "--force", "--reason", "test", name)
+        rmctl(address, "release", "--force", "--now", "--reason", "test", name)
         assert child.wait(DEADLINE) == 0
 
 
@@ -82,7 +82,7 @@ def test_interpreter_exit_does_not_wait_for_a_lost_guard(
         assert finish(child) == ""
 
 
-def test_os_exit_after_a_revocation_returns_the_lock(
+def test_os_exit_after_the_release_of_a_revoked_guard_returns_the_lock(
     script: Script, address: str, name: str, other: rmlock.RwLock
 ) -> None:
     code = """
@@ -90,7 +90,10 @@ def test_os_exit_after_a_revocation_returns_the_lock(
         print("holding")
         while guard.is_valid():
             pass
-        os._exit(0)
+        try:
+            guard.release()
+        except rmlock.Lost:
+            os._exit(0)
     """
     with script(code) as child:
         assert child.stdout.readline() == "holding\n"
