@@ -150,7 +150,10 @@ impl<T: ResourceType> World<T> {
 
             let is_down = root.is_none_or(|root| self.is_root_down(root, is_change_delayed));
             for index in 0..self.processes.len() {
+                // A pause can last from one event to the next.
+                let was_paused = previous < self.processes[index].paused_until;
                 let is_out = is_down
+                    || was_paused
                     || are_orphans_expiring
                     || self.is_out_of_touch(index, root, is_change_delayed);
                 if is_out {
