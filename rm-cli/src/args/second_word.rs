@@ -85,7 +85,11 @@ fn parse_unambiguous(words: &[OsString]) -> Result<Rmctl, Refusal> {
 fn bare_word_after_name_flag(matches: &ArgMatches) -> Option<&OsString> {
     let lock = matches.subcommand_matches("lock")?;
     let follows_flag = lock.index_of("name")? > lock.index_of("more_names")?;
-    lock.get_one("name").filter(|_| follows_flag)
+    if follows_flag {
+        lock.get_one("name")
+    } else {
+        None
+    }
 }
 
 /// Returns the length and the meaning of each proper prefix of `words` that has a name, and lacks

@@ -252,7 +252,9 @@ fn path_fences_reject_an_earlier_holder_of_a_descendant() {
     let daemon = Daemon::start();
     let levels = |path| {
         let text = path_fences(&daemon, &["--type=path", path]);
-        let lines = text.lines().map(|it| it.split_once(' ').expect("a path"));
+        let lines = text
+            .lines()
+            .map(|line| line.split_once(' ').expect("a path"));
         let levels =
             lines.map(|(token, path)| (path.to_owned(), token.parse::<u64>().expect("a token")));
         levels.collect::<(Vec<String>, Vec<u64>)>()

@@ -79,7 +79,7 @@ impl Driver<'_> {
     #[must_use]
     pub fn has_outlasting_holds(self) -> bool {
         let context = self.context();
-        context.host.now() < context.outlasting.until()
+        !self.is_inherited() && context.host.now() < context.outlasting.until()
     }
 
     /// Returns the current loans of a resource.

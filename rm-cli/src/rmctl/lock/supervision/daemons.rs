@@ -201,7 +201,11 @@ impl DaemonSearch {
             Evidence::Detached
         } else if is_alive(session) {
             Evidence::Inconclusive
-        } else if self.marker.as_ref().is_some_and(|it| it.may_be_open_in(id)) {
+        } else if self
+            .marker
+            .as_ref()
+            .is_some_and(|marker| marker.may_be_open_in(id))
+        {
             Evidence::Marked
         } else {
             Evidence::Detached

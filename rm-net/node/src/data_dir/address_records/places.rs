@@ -56,7 +56,9 @@ pub(super) fn shared_dir(
     let data_dir = data_dir.canonicalize().map_err(unusable)?;
     let path = dir.clone();
     let inspected = with_time_limit(move || {
-        let existing = path.ancestors().find_map(|it| it.canonicalize().ok());
+        let existing = path
+            .ancestors()
+            .find_map(|ancestor| ancestor.canonicalize().ok());
         let existing = existing.unwrap_or_default();
         let is_remote = os::file::is_remote(&existing);
         Ok((existing.starts_with(data_dir), is_remote))
