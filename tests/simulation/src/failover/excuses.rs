@@ -47,6 +47,13 @@ impl Outage {
         self.until = present_at.after(RECONNECTION);
     }
 
+    /// Returns this outage with the start of `other`, if `other` was present when it began.
+    fn preceded_by(self, other: Self) -> Self {
+        let overlaps = other.since < self.since && self.since <= other.until;
+        let since = if overlaps { other.since } else { self.since };
+        Self { since, ..self }
+    }
+
     /// Returns `true` if the outage has lasted at least `duration` by `now`.
     fn has_lasted(self, duration: Duration, now: Time) -> bool {
         now <= self.until && now.since(self.since) >= duration

@@ -8,6 +8,7 @@
 //!   the other members.
 //! * The members change again before a failover or a slow handover has finished.
 //! * All members stop.
+//! * The first member of a new cluster is cut off from the coordinator while it founds the cluster.
 //! * The machine of a standalone server fails.
 
 use core::time::Duration;
@@ -105,6 +106,13 @@ impl Lists {
 }
 
 impl<T: ResourceType> World<T> {
+    /// Returns `true` if the second view has just been stored, and a fault has kept the founder from
+    /// activating the first. No member then knows that the first view has lent nothing.
+    pub(in crate::failover) fn has_founder_missed_first_view(&self) -> bool {
+        let has_missed = |index| self.has_failed(index) && !self.is_active_in_view(index);
+        self.out.counts.views == 2 && self.listed_members().any(has_missed)
+    }
+
     pub(super) fn observe_lists(&mut self, is_change_delayed: bool) {
         let members = || {
             let sole = self.plan.is_standalone().then_some(0);

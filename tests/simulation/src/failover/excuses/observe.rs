@@ -12,7 +12,7 @@ use super::super::driver::Lending;
 use super::super::incarnation::Live;
 use super::super::process::Process;
 use super::super::world::World;
-use super::{Failure, LEASE, RECLAIM};
+use super::{Failure, LEASE, Outage, RECLAIM};
 
 /// The interval at which the faults are observed.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -32,9 +32,9 @@ impl<T: ResourceType> World<T> {
         };
         let tolerated = self.tolerated_outage(live);
         let is_excused = |resource: usize| {
-            let excuses = &self.excuses.resources[resource];
-            excuses.outages[index].has_lasted(tolerated, self.now)
-                || self.now < excuses.unclaimable_until[index]
+            let outage = self.outage_of(live, index, resource);
+            outage.has_lasted(tolerated, self.now)
+                || self.now < self.excuses.resources[resource].unclaimable_until[index]
         };
 
         // A relay's client has one lease for the locks of all members.
@@ -42,6 +42,24 @@ impl<T: ResourceType> World<T> {
             Some(_) => (0..self.keys.len()).any(is_excused),
             None => is_excused(resource),
         }
+    }
+
+    /// Returns the outage during which the process `index` cannot renew its loan of `resource`.
+    fn outage_of(&self, live: &Live<T>, index: usize, resource: usize) -> Outage {
+        let outage = self.excuses.resources[resource].outages[index];
+        if !self.can_be_cut_from_relay(live) {
+            return outage;
+        }
+
+        // The relay's lease at any member limits its client's lease, until a renewal reaches the
+        // client after the relay has withheld that member's credit.
+        let links = self.excuses.processes[index].links.iter();
+        let extended = links.map(|link| outage.preceded_by(link.outage));
+        extended.min_by_key(|it| it.since).unwrap_or(outage)
+    }
+
+    fn can_be_cut_from_relay(&self, live: &Live<T>) -> bool {
+        self.plan.has(Extra::CutRelayClients) && live.borrower.relayed.is_some()
     }
 
     /// Returns the longest outage that costs a process no lock.
@@ -57,7 +75,7 @@ impl<T: ResourceType> World<T> {
 
         // A relay's client has only what was left of the relay's lease, of which the manual promises
         // 52%.
-        match self.plan.has(Extra::CutRelayClients) && live.borrower.relayed.is_some() {
+        match self.can_be_cut_from_relay(live) {
             true => (lease * 52 / 100).saturating_sub(delay),
             false => tolerated,
         }
