@@ -90,7 +90,8 @@ impl RwLock {
     }
 
     /// Queries the lock's state once, and returns its writer.
-    async fn observe_writer(&self, at: ObserveAt) -> Result<Option<Writer>, AcquireError> {
+    #[doc(hidden)]
+    pub async fn observe_writer(&self, at: ObserveAt) -> Result<Option<Writer>, AcquireError> {
         let resource = self.owned().map_err(|error| *error)?;
         let view = resource.observe(at).await?;
         view.map_or(Ok(None), writer_in)

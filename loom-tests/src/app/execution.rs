@@ -9,6 +9,7 @@ mod disruptions;
 mod faults;
 mod local;
 mod mutexes;
+mod observations;
 mod operations;
 mod origins;
 mod outages;
@@ -287,6 +288,7 @@ impl Execution {
             status,
             result: None,
             lifetime,
+            is_library: false,
             cancellation,
             future,
             wake_flag: self.clock.wake_flag(TaskId(index as u8)),
@@ -307,7 +309,7 @@ impl Execution {
     }
 
     fn next_task_name(&self, node: NodeId) -> Rc<str> {
-        match self.count(|task| task.node == node) {
+        match self.count(|task| task.node == node && !task.is_library) {
             0 => self.node_name(node).into(),
             earlier => format!("{}#{}", self.node_name(node), earlier + 1).into(),
         }

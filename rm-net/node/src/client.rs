@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 pub use self::builder::{ClientBuilder, ConnectRequest};
 use self::model::ModelClient;
+use self::terms::Terms;
 use crate::context::NodeContext;
 use crate::context::locks::lock_constructors;
 use crate::context::runtime_clock::is_paused;
@@ -27,6 +28,7 @@ mod exit;
 pub(crate) mod model;
 mod readiness;
 mod shutdown;
+pub(crate) mod terms;
 #[cfg(feature = "txn")]
 mod transactions;
 
@@ -100,6 +102,7 @@ pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7600";
 pub struct Client {
     domain: Domain,
     backend: ClientBackend,
+    pub(crate) terms: Arc<Terms>,
 }
 
 /// The source of a client's credit.
@@ -133,6 +136,14 @@ impl Drop for Client {
 }
 
 impl Client {
+    fn new(domain: Domain, backend: ClientBackend) -> Self {
+        Self {
+            domain,
+            backend,
+            terms: Arc::default(),
+        }
+    }
+
     /// Returns a builder with the recommended setup for a service. Await the builder to get the
     /// client.
     ///

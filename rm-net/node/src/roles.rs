@@ -11,7 +11,8 @@
 //!
 //! - **One owner.** A [`Term`] is the write guard of one lock, and has that lock's fencing token.
 //!   A wrong list of members can delay a shard, but cannot give it two owners.
-//! - **No polling.** Changes are pushed. An idle role or group sends only lease renewals.
+//! - **Changes are pushed.** An idle group, and a role whose leader has campaigned, send only lease
+//!   renewals.
 //! - **Any runtime.** The work runs on the client's background thread. All futures are cancel safe.
 //!
 //! # Locks
@@ -21,17 +22,20 @@
 //! | `NAME` | The leader of a role |
 //! | `NAME/@shard/N` | The owner of a shard |
 //! | `NAME/@seat/N` | A member of a group |
+//! | `NAME/@shards`, a semaphore | The members that have shards, which must agree on their number |
 //! | Other names that start with `NAME/@` | Announcements and watchers |
 
-mod announcement;
-mod error;
+pub(crate) mod announcement;
+pub(crate) mod error;
 mod group;
+mod leaders;
 mod member;
+pub(crate) mod names;
 mod plan;
 mod requests;
 mod role;
 mod shards;
-mod tasks;
+pub(crate) mod tasks;
 mod term;
 mod view;
 mod watch;

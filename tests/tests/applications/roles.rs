@@ -1,8 +1,10 @@
 //! Models of roles and groups.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use rm_loom::app::{Model, Node, Shared, World};
+use rm_loom::app::{Failure, Model, Node, Shared, World};
 use rm_net::rwlock::fencing::HighWaterMark;
 use rm_net::{Observed, Shard};
 use tokio::sync::watch;
@@ -126,6 +128,112 @@ fn watcher_sees_the_leader_of_a_role() {
             loop {
                 if let Some(Observed::Known(Some(leader))) = leaders.next().await? {
                     assert_eq!(leader.label, "leader:80");
+                    return Ok(());
+                }
+            }
+        });
+    });
+}
+
+/// Two members run the loop of the guide, and update a store that ignores tokens.
+fn guide_loop_without_tokens(world: &World, updates: usize) {
+    let count = world.shared("count", 0_u32);
+    for name in ["web-1", "web-2"] {
+        let count = count.clone();
+        world.node(name).spawn(async move |node| {
+            let mut member = node.client().group("count").join(name, 1);
+            let shard = member.next().await?;
+            let serve = tokio::spawn(async move {
+                let _shard = shard;
+                for _ in 0..updates {
+                    let seen = count.read_async(|count| *count).await;
+                    let save = count.send_update(move |count| {
+                        assert_eq!(*count, seen, "an update was lost");
+                        *count += 1;
+                    });
+                    save.await;
+                }
+            });
+            Ok(serve.await?)
+        });
+    }
+}
+
+/// Returns the failure of the default search, and its number of executions.
+fn search_guide_loop(updates: usize) -> (Failure, usize) {
+    let executions = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&executions);
+    let explored = Model::strict().explore(move |world| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        guide_loop_without_tokens(world, updates);
+    });
+
+    let failure = explored.expect_err("a lost lease allows a stale save");
+    assert!(failure.message.contains("an update was lost"), "{failure}");
+    (failure, executions.load(Ordering::Relaxed))
+}
+
+#[test]
+fn missing_token_check_is_found_early_and_without_the_librarys_locks() {
+    let (failure, executions) = search_guide_loop(1);
+    assert!(executions <= 1_000, "{executions} executions");
+    assert!(failure.trace.contains("`count/@shard/0`"), "{failure}");
+    for internal in ["@seat", "@bell", "@alive", "@shards"] {
+        assert!(!failure.trace.contains(internal), "{failure}");
+    }
+}
+
+#[test]
+fn missing_token_check_is_found_with_ten_updates() {
+    search_guide_loop(10);
+}
+
+#[test]
+fn library_tasks_cause_no_warning() {
+    let explored = Model::strict().explore(|world| {
+        let count = world.shared("count", 0_u32);
+        for name in ["a", "b"] {
+            let count = count.clone();
+            world.node(name).spawn(async move |node| {
+                let _term = node.client().role("x").campaign(name).await?;
+                count.update(|count| *count += 1);
+                Ok(())
+            });
+        }
+    });
+    let report = explored.expect("the leaders exclude each other");
+    assert!(
+        !report.to_string().contains("a task of `tokio::spawn`"),
+        "{report}"
+    );
+}
+
+#[test]
+fn watcher_that_waits_for_no_leader_is_a_deadlock() {
+    let explored = Model::lenient().explore(|world| {
+        world.node("watcher").spawn(async |node| {
+            let mut leaders = node.client().role("x").watch();
+            while !matches!(leaders.next().await?, Some(Observed::Known(Some(_)))) {}
+            Ok(())
+        });
+    });
+    let failure = explored.expect_err("no leader ever comes");
+    assert!(failure.message.contains("deadlock"), "{failure}");
+}
+
+#[test]
+fn watcher_sees_a_leader_that_did_not_campaign() {
+    Model::lenient().check(|world| {
+        world.node("leader").spawn_background(async |node| {
+            let guard = node.rw_lock("x").write_owned().label("plain").await?;
+            guard.lost().await;
+            Ok(())
+        });
+        world.node("watcher").spawn(async |node| {
+            let mut leaders = node.client().role("x").watch();
+            loop {
+                if let Some(Observed::Known(Some(leader))) = leaders.next().await? {
+                    assert_eq!(leader.label, "plain");
                     return Ok(());
                 }
             }

@@ -136,7 +136,7 @@ impl Execution {
             task.phase == TaskPhase::InPoll || task.lifetime == Lifetime::Spawned
         });
         let is_atomic = self.local.is_in_access.get() || !self.scheduler.can_delay_polls();
-        if !is_polled || is_atomic || self.has_stopped() {
+        if !is_polled || is_atomic || self.is_library(task) || self.has_stopped() {
             return;
         }
         if start == StretchStart::Handover {
@@ -269,7 +269,7 @@ impl Execution {
     }
 
     fn note_spawned_awaits(&self, task: TaskId, awaits: u8) {
-        if awaits > 0 && self.has_neighbor(task) {
+        if awaits > 0 && !self.is_library(task) && self.has_neighbor(task) {
             self.note_blind_spot(blind_spot::SPAWNED_AWAIT);
         }
     }

@@ -1,32 +1,28 @@
 //! The steps that lock operations take, and the faults of requests.
 
 use core::fmt;
-use core::future::poll_fn;
 use core::task::{Context, Poll, ready};
 use core::time::Duration;
 
-use rm_core::driver::Driver;
 use rm_core::id::{ResourceKey, TypeId};
-use rm_core::inspect::{EntryKind, ResourceView};
 use rm_core::monitor::{Monitor, Operation, RequestEnd};
 use rm_core::runtime::{AcquireError, Domain, Observation, ObserveAt, WaitMode};
 use rm_core::testing::trial::Deployment;
+use rm_node::internal::roles::InternalLock;
 
 use super::disruptions::ROUNDS_MAX;
 use super::local::StretchStart;
+use super::observations::observe_in_a_step;
 use super::task::Attempt;
 use super::{Execution, Pause, Stop};
 use crate::app::blind_spot;
 use crate::app::choice::Fault;
 use crate::app::contention::LockUse;
-use crate::app::ids::{NodeId, TaskId};
+use crate::app::ids::TaskId;
 use crate::app::trace::CallSite;
 
 /// The start of the name of each process-local lock.
 const LOCAL_LOCK: &str = "local lock ";
-
-/// The interval at which a client polls the holders of a lock.
-const OBSERVATION_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Minimum time between two attempts of a loop that may have a time limit.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -34,7 +30,19 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Number of retries after which a loop counts as endless. A delay lasts through at least as many.
 const RETRIES_MAX: usize = ROUNDS_MAX / 2;
 
+/// Returns `false` for the locks through which leaders and members only find each other. Their
+/// operations run, but the search neither reorders nor traces them.
+fn takes_steps(lock: &ResourceKey) -> bool {
+    let internal = InternalLock::parse(lock.as_bytes());
+    internal.is_none_or(|(_, lock)| matches!(lock, InternalLock::Shard(_)))
+}
+
 impl Execution {
+    /// Returns the current task, if an operation on `lock` is one of its steps.
+    fn stepping_task(&self, lock: &ResourceKey) -> Option<TaskId> {
+        self.current_task().filter(|_| takes_steps(lock))
+    }
+
     fn record_operation(&self, task: TaskId, lock: &ResourceKey, operation: Operation<'_>) {
         let site = self.with_task(task, |task| match operation {
             Operation::Acquire(..) | Operation::Convert(..) => {
@@ -83,7 +91,11 @@ impl Execution {
     }
 
     /// Returns the error with which the search makes a request fail, if any.
-    fn injected_error(&self, lock: &ResourceKey, wait_mode: WaitMode) -> Option<AcquireError> {
+    pub(super) fn injected_error(
+        &self,
+        lock: &ResourceKey,
+        wait_mode: WaitMode,
+    ) -> Option<AcquireError> {
         let is_local = lock.as_bytes().starts_with(LOCAL_LOCK.as_bytes());
         let (possible, waited) = match wait_mode {
             _ if is_local || !self.setup.model.fails_requests => (Vec::new(), Duration::ZERO),
@@ -123,73 +135,17 @@ impl Execution {
             self.note_blind_spot(blind_spot::RETRY_LOOP);
         }
     }
-
-    /// Answers the current task's query for the holds of a lock.
-    fn query_holds(
-        &self,
-        type_id: TypeId,
-        lock: &ResourceKey,
-    ) -> Result<Option<ResourceView>, AcquireError> {
-        if let Some(task) = self.current_task() {
-            self.note_lock_use(task, lock, LockUse::Exclusive);
-        }
-
-        self.record("observe", format!("looks up the holders of `{lock}`"), None);
-        self.trace_task(|trace, _| trace.expect_outcome(lock));
-        if let Some(error) = self.injected_error(lock, WaitMode::Forever) {
-            self.after(lock, format_args!("fails (injected): {error}"));
-            return Err(error);
-        }
-
-        let caller = self.current_task().and_then(|task| self.known_node(task));
-        let debtors = self.deployment.borrow().debtors(type_id, lock);
-        let debtors: Vec<_> = debtors
-            .into_iter()
-            .map(|client| NodeId(client as u8))
-            .collect();
-        self.may_start_outage(debtors.iter().copied().chain(caller).collect());
-
-        // An unreachable debtor may be a writer, unless another node holds the lock.
-        let view = self.show_holds(type_id, lock);
-        let has_holder = view.as_ref().is_some_and(|view| !view.entries.is_empty());
-        let is_unreachable = |node| !self.can_reach_server(node);
-        if caller.is_some_and(is_unreachable)
-            || !has_holder && debtors.into_iter().any(is_unreachable)
-        {
-            self.after(lock, format_args!("no answer"));
-            return Err(AcquireError::Unavailable);
-        }
-        Ok(view)
-    }
-
-    /// Returns the holds of a lock on all connected nodes.
-    fn show_holds(&self, type_id: TypeId, lock: &ResourceKey) -> Option<ResourceView> {
-        let nodes = self.nodes.borrow();
-        let running = NodeId::in_order()
-            .zip(nodes.iter())
-            .filter(|&(node, _)| self.can_reach_server(node));
-        let no_names = |_| (String::new(), rm_core::id::NodeId::default());
-        let views = running
-            .filter_map(|(_, client)| Driver::of(client.domain()).show(type_id, lock, &no_names));
-
-        let mut all = views.map(|(view, _)| view).reduce(|mut all, mut view| {
-            all.entries.append(&mut view.entries);
-            all
-        })?;
-        all.entries.retain(|entry| entry.kind == EntryKind::Holds);
-        Some(all)
-    }
 }
 
 impl Monitor for Execution {
     fn on_call(&self, lock: Option<&ResourceKey>, site: CallSite) {
-        if let Some(task) = self.current_task() {
+        if let Some(task) = self.current_task().filter(|&task| !self.is_library(task)) {
             self.with_task(task, |task| task.sites.insert(lock.cloned(), site));
         }
     }
 
     fn before(&self, lock: &ResourceKey, operation: Operation<'_>) {
-        let Some(task) = self.current_task() else {
+        let Some(task) = self.stepping_task(lock) else {
             return;
         };
 
@@ -231,7 +187,7 @@ impl Monitor for Execution {
     }
 
     fn after_release(&self) {
-        if let Some(task) = self.running_task() {
+        if let Some(task) = self.running_task().filter(|&task| !self.is_library(task)) {
             if self.is_spawned(task) {
                 self.note_spawned_release(task);
             }
@@ -246,7 +202,7 @@ impl Monitor for Execution {
         operation: Operation<'_>,
         wait_mode: WaitMode,
     ) -> Poll<Result<(), AcquireError>> {
-        let Some(task) = self.current_task() else {
+        let Some(task) = self.stepping_task(lock) else {
             return Poll::Ready(Ok(()));
         };
         ready!(self.poll_request_turn(cx, task, lock, operation));
@@ -264,7 +220,7 @@ impl Monitor for Execution {
     }
 
     fn on_request_end(&self, lock: &ResourceKey, end: RequestEnd<'_>) {
-        let Some(task) = self.current_task() else {
+        let Some(task) = self.stepping_task(lock) else {
             return;
         };
         match end {
@@ -294,7 +250,18 @@ impl Monitor for Execution {
     }
 
     fn after(&self, lock: &ResourceKey, outcome: fmt::Arguments<'_>) {
-        self.trace_task(|trace, name| trace.outcome(name, lock, &outcome.to_string()));
+        if self.stepping_task(lock).is_some() {
+            self.trace_task(|trace, name| trace.outcome(name, lock, &outcome.to_string()));
+        }
+    }
+
+    fn begin_library_task(&self) {
+        self.mark_library_task();
+    }
+
+    fn end_library_task(&self) {
+        let alive = &self.spawned.library_tasks;
+        alive.update(|count| count.saturating_sub(1));
     }
 
     fn local_lock(&self) -> (Domain, String) {
@@ -318,17 +285,12 @@ impl Monitor for Execution {
         self.on_missing_type(type_id);
 
         let lock = lock.clone();
-        Some(Box::pin(async move {
-            if at == ObserveAt::NextPoll {
-                tokio::time::sleep(OBSERVATION_INTERVAL).await;
+        Some(match self.current_task() {
+            Some(task) if self.is_library(task) => {
+                self.observe_for_library(task, type_id, lock, at)
             }
-            poll_fn(|cx| {
-                Self::current().map_or(Poll::Ready(()), |execution| execution.poll_turn(cx))
-            })
-            .await;
-            let execution = Self::current().ok_or(AcquireError::ShuttingDown)?;
-            execution.query_holds(type_id, &lock)
-        }))
+            Some(_) | None => Box::pin(observe_in_a_step(type_id, lock, at)),
+        })
     }
 
     fn is_connected(&self, name: &str) -> bool {

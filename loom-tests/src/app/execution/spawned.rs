@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use rm_core::testing::quiet::take_panic_text;
 
+use super::observations::Poller;
 use super::{Execution, Lifetime};
 use crate::app::blind_spot;
 use crate::app::ids::{NodeId, TaskId};
@@ -29,16 +30,16 @@ pub(super) struct SpawnedTasks {
     spawning_node: Cell<Option<NodeId>>,
     /// The number of times that these tasks have called the model.
     pub(super) calls: Cell<u64>,
+    /// The number of these tasks that belong to the library, and have not ended.
+    pub(super) library_tasks: Cell<usize>,
+    pub(super) pollers: RefCell<Vec<Poller>>,
 }
 
 impl Execution {
     /// Returns the task that tokio is polling, if any.
     pub(super) fn current_spawned_task(&self) -> Option<TaskId> {
         let id = self.tokio_task()?;
-
-        // The clock must stop, because the call may send messages or make the task ready.
-        self.spawned.calls.update(|calls| calls + 1);
-        self.clock.interrupt();
+        self.note_spawned_call();
 
         let known = self.spawned.ids.borrow().get(&id).copied();
         let task = known.unwrap_or_else(|| self.add_spawned_task(id));
@@ -49,6 +50,12 @@ impl Execution {
             self.set_running_node(self.known_node(task));
         }
         Some(task)
+    }
+
+    /// Stops the clock, because a call of the model may send messages or make its task ready.
+    pub(super) fn note_spawned_call(&self) {
+        self.spawned.calls.update(|calls| calls + 1);
+        self.clock.interrupt();
     }
 
     /// Returns the running task, if it is known. This does not count as a call of the model.
@@ -76,7 +83,8 @@ impl Execution {
         let is_rival = |id: TaskId| {
             let other = &self.tasks.borrow()[id.index()];
             let is_woken = other.is_blocked() && other.wake_flag.is_set();
-            other.node == node && (other.is_ready() || is_woken || self.awaits_lock(id))
+            let can_run = other.is_ready() || is_woken || self.awaits_lock(id);
+            other.node == node && !other.is_library && can_run
         };
         let mut others = self.task_ids().filter(|&id| id != task);
         if others.any(|id| !self.must_end(id) && is_rival(id)) {
@@ -106,6 +114,26 @@ impl Execution {
         self.with_task(task, |task| task.lifetime == Lifetime::Spawned)
     }
 
+    pub(super) fn is_library(&self, task: TaskId) -> bool {
+        self.with_task(task, |task| task.is_library)
+    }
+
+    /// Marks the task that tokio is polling as one of the library. Such a task has its node's name.
+    pub(super) fn mark_library_task(&self) {
+        self.spawned.library_tasks.update(|count| count + 1);
+        if let Some(task) = self.current_spawned_task() {
+            let name = self.node_name(self.with_task(task, |task| task.node));
+            self.with_task(task, |task| {
+                (task.is_library, task.name) = (true, name.into())
+            });
+        }
+    }
+
+    /// Returns `true` if a task that the application has started with `tokio::spawn` is alive.
+    pub(super) fn has_application_task(&self) -> bool {
+        self.clock.alive_tasks() > self.spawned.library_tasks.get()
+    }
+
     /// Runs `turn`, and attributes the tasks that it spawns to the node of `task`.
     pub(in crate::app) fn on_behalf_of(&self, task: TaskId, turn: impl FnOnce()) {
         let node = self.known_node(task);
@@ -123,7 +151,10 @@ impl Execution {
     pub(super) fn correct_node(&self, task: TaskId, node: NodeId) {
         self.with_task(task, |task| task.is_node_guessed = false);
         if self.with_task(task, |task| task.node != node) {
-            let name = self.next_task_name(node);
+            let name = match self.is_library(task) {
+                true => self.node_name(node).into(),
+                false => self.next_task_name(node),
+            };
             self.with_task(task, |task| (task.node, task.name) = (node, name));
         }
     }
@@ -141,6 +172,7 @@ impl Execution {
             self.discard_stretch();
             self.check_spawned_panic();
             self.deliver_messages();
+            self.resume_pollers();
             if self.spawned.calls.get() == calls {
                 break;
             }

@@ -72,7 +72,7 @@ impl Execution {
 
     /// Ends an execution whose foreground tasks have ended, and records what it cuts short.
     pub(in crate::app) fn finish(&self, activity: Activity) {
-        if activity == Activity::Ongoing && self.clock.alive_tasks() > 0 {
+        if activity == Activity::Ongoing && self.has_application_task() {
             self.note_blind_spot(blind_spot::ENDLESS_SPAWNED_TASK);
             let action = "the tasks that are still running are dropped".into();
             self.trace
@@ -80,8 +80,8 @@ impl Execution {
                 .push("*".into(), action, Site::Unknown);
         }
 
-        let is_waiting =
-            |task| self.with_task(task, |task| task.is_blocked()) && self.awaits_lock(task);
+        let is_blocked = |task: &mut ModelTask| task.is_blocked() && !task.is_library;
+        let is_waiting = |task| self.with_task(task, is_blocked) && self.awaits_lock(task);
         if activity == Activity::Idle && self.task_ids().any(is_waiting) {
             self.note_blind_spot(blind_spot::UNFINISHED_REQUEST);
         }

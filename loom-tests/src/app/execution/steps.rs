@@ -71,7 +71,7 @@ impl Execution {
 
     pub(super) fn has_neighbor(&self, task: TaskId) -> bool {
         let node = self.with_task(task, |task| task.node);
-        self.count(|other| other.node == node && !other.has_ended()) > 1
+        self.count(|other| other.node == node && !other.is_library && !other.has_ended()) > 1
     }
 
     pub(super) fn suspend(&self, task: TaskId, status: TaskStatus) {

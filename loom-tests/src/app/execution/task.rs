@@ -26,6 +26,8 @@ pub(in crate::app) struct ModelTask {
     /// The value that the task returned, if it has.
     pub(in crate::app) result: Option<Result<(), String>>,
     pub(in crate::app) lifetime: Lifetime,
+    /// Whether the library has spawned the task. Warnings omit such a task.
+    pub(super) is_library: bool,
     pub(super) cancellation: Cancellation,
     /// The future, until the task starts. A spawned task's future belongs to tokio.
     pub(super) future: Option<TaskFuture>,

@@ -78,7 +78,8 @@ impl Execution {
         }
 
         self.end_spawned_stretch(task);
-        if self.setup.model.crashes_nodes && self.known_node(task).is_none() {
+        let is_misplaced = self.known_node(task).is_none() && !self.is_library(task);
+        if self.setup.model.crashes_nodes && is_misplaced {
             self.note_blind_spot(blind_spot::UNKNOWN_NODE);
         }
 

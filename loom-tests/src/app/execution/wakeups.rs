@@ -24,6 +24,7 @@ impl Execution {
 
         let action = format!("wakes {}", self.task_name(woken));
         match waker {
+            Some(task) if self.is_library(task) => {}
             Some(task) => {
                 self.trace_event(task, action);
                 self.begin_stretch(task, StretchStart::Handover);
@@ -76,9 +77,9 @@ impl Execution {
         let mut trace = self.trace.borrow_mut();
         for task in self.tasks.borrow().iter().filter(|task| is_stuck(task)) {
             let origin = match task.lifetime {
-                _ if task.node == NodeId::STORE => continue,
+                _ if task.node == NodeId::STORE || task.is_library => continue,
                 // Tokio reports neither the line of a spawn nor the end of a task.
-                Lifetime::Spawned if self.clock.alive_tasks() == 0 => continue,
+                Lifetime::Spawned if !self.has_application_task() => continue,
                 Lifetime::Spawned => "comes from `tokio::spawn`, and is stuck or has ended".into(),
                 Lifetime::Foreground | Lifetime::Background => {
                     let site = task.spawn_site;

@@ -52,6 +52,14 @@ pub trait Monitor {
     /// Records the end of a [`Compound`] operation, which may happen during a panic.
     fn end_compound(&self, _: usize) {}
 
+    /// Records that the running task belongs to the library. See [`LibraryTask`].
+    #[doc(hidden)]
+    fn begin_library_task(&self) {}
+
+    /// Records the end of a task that belongs to the library.
+    #[doc(hidden)]
+    fn end_library_task(&self) {}
+
     /// Announces the use of a type that is not registered. The monitor may unwind.
     #[doc(hidden)]
     fn on_missing_type(&self, _: TypeId) {}
@@ -160,6 +168,31 @@ impl fmt::Debug for Compound {
     }
 }
 
+/// The mark of a background task of the library, on which the application has no influence. The
+/// task keeps the mark until it ends.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct LibraryTask(());
+
+impl LibraryTask {
+    /// Marks the running task.
+    #[must_use]
+    pub fn enter() -> Self {
+        if let Some(monitor) = current() {
+            monitor.begin_library_task();
+        }
+        Self(())
+    }
+}
+
+impl Drop for LibraryTask {
+    fn drop(&mut self) {
+        if let Some(monitor) = current() {
+            monitor.end_library_task();
+        }
+    }
+}
+
 #[cfg(feature = "testing")]
 thread_local! {
     static MONITOR: core::cell::RefCell<Option<Rc<dyn Monitor>>> = const { core::cell::RefCell::new(None) };
@@ -185,8 +218,15 @@ pub fn current() -> Option<Rc<dyn Monitor>> {
 #[inline(always)]
 #[track_caller]
 pub fn on_call(lock: Option<&ResourceKey>) {
+    on_call_at(lock, Location::caller());
+}
+
+/// Reports a source location that the library has recorded earlier.
+#[doc(hidden)]
+#[inline(always)]
+pub fn on_call_at(lock: Option<&ResourceKey>, site: &'static Location<'static>) {
     if let Some(monitor) = current() {
-        monitor.on_call(lock, Location::caller());
+        monitor.on_call(lock, site);
     }
 }
 

@@ -49,5 +49,5 @@ pub fn client_in_model(domain: Domain, name: &str, lease: Duration) -> Client {
         lease,
         is_closed: AtomicBool::new(false),
     }));
-    Client { domain, backend }
+    Client::new(domain, backend)
 }

@@ -1,11 +1,13 @@
 //! The return of a client's credit: on request, in a graceful shutdown, or when it disconnects.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rm_core::driver::Driver;
-use rm_core::runtime::ShutdownReport;
+use rm_core::runtime::{GracefulShutdown, ShutdownReport};
 
 use super::{Client, ClientBackend};
+use crate::sys::task;
 
 /// How long to wait for a disconnect to complete. The wait is extended only while the server is
 /// still receiving the messages that precede the final `Bye` packet.
@@ -38,6 +40,10 @@ impl Client {
     /// Until `within` elapses, holders can finish their work. They can upgrade or convert their
     /// guards, and a lock transaction that holds a lock can acquire more locks.
     ///
+    /// The client first revokes its [terms and shards](crate::roles::Term), ends its campaigns and
+    /// leaves its groups. It accepts requests until the terms and shards are dropped, for at most
+    /// half of `within`, so that their owners can flush.
+    ///
     /// If `within` elapses first, the report is incomplete and lists the blockers. An incomplete
     /// report without blockers means that a server has not acknowledged the credit.
     ///
@@ -45,9 +51,8 @@ impl Client {
     /// future is dropped.
     pub async fn shut_down_gracefully(&self, within: Duration) -> ShutdownReport {
         let started = Instant::now();
-        let mut report = Driver::of(&self.domain)
-            .shut_down_after_holders(within)
-            .await;
+        let shutdown = self.shut_down_after_terms(within).await;
+        let mut report = shutdown.await;
 
         // The domain is complete as soon as it has queued its returns.
         if report.is_complete && matches!(self.backend, ClientBackend::Network(_)) {
@@ -55,6 +60,34 @@ impl Client {
             report.is_complete = self.return_idle_credit(left).await;
         }
         report
+    }
+
+    /// Revokes the terms, and starts the domain's shutdown when they are released or half of
+    /// `within` has elapsed. Both steps happen even if the future is dropped after its first poll.
+    async fn shut_down_after_terms(&self, within: Duration) -> GracefulShutdown {
+        let shut_down_now = || Driver::of(&self.domain).shut_down_after_holders(within);
+        if self.is_inherited() {
+            return shut_down_now();
+        }
+        self.terms.revoke();
+        if self.terms.are_released() {
+            return shut_down_now();
+        }
+
+        let (terms, domain) = (Arc::clone(&self.terms), self.domain.clone());
+        let shut_down_later = async move {
+            let started = tokio::time::Instant::now();
+            let _elapsed = tokio::time::timeout(within / 2, terms.released()).await;
+            let left = within.saturating_sub(started.elapsed());
+            Some(Driver::of(&domain).shut_down_after_holders(left))
+        };
+        let task = match self.task_executor() {
+            Some(executor) => executor.spawn(shut_down_later),
+            None => task::spawn(shut_down_later),
+        };
+
+        // The task fails if its runtime has shut down.
+        task.await.ok().flatten().unwrap_or_else(shut_down_now)
     }
 
     /// Disconnects and waits for the server to acknowledge the disconnect.

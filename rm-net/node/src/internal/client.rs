@@ -2,11 +2,13 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rm_core::id::{Boot, ResourceKey, TypeId};
 
 use crate::Client;
 use crate::context::promises::Promise;
+use crate::roles::tasks;
 
 /// Internal methods of [`Client`].
 pub trait ClientExt {
@@ -25,11 +27,42 @@ pub trait ClientExt {
     where
         F: Future<Output: Send + 'static> + Send + 'static;
 
+    /// Returns a clone whose terms and shards are revoked separately from those of this client.
+    #[must_use]
+    fn with_own_terms(&self) -> Self;
+
+    /// Revokes all terms and shards, and ends all campaigns and memberships, permanently.
+    fn revoke_terms(&self);
+
+    /// Waits until no term or shard is left. Cancel safe.
+    fn terms_released(&self) -> impl Future<Output = ()> + Send;
+
+    /// Waits for `duration`, in any runtime.
+    fn pause(&self, duration: Duration) -> impl Future<Output = ()> + Send;
+
     /// Promises a resource to a caller. Panics unless the client is a node's proxy.
     fn promise(&self, type_id: TypeId, key: ResourceKey) -> Promise;
 }
 
 impl ClientExt for Client {
+    fn with_own_terms(&self) -> Self {
+        let mut client = self.clone();
+        client.terms = Arc::default();
+        client
+    }
+
+    fn revoke_terms(&self) {
+        self.terms.revoke();
+    }
+
+    async fn terms_released(&self) {
+        self.terms.released().await;
+    }
+
+    async fn pause(&self, duration: Duration) {
+        tasks::pause_for(self, duration).await;
+    }
+
     fn run_in_background<F>(&self, future: F) -> impl Future<Output = io::Result<F::Output>> + Send
     where
         F: Future<Output: Send + 'static> + Send + 'static,

@@ -26,6 +26,14 @@ pub use crate::peer::direct_reader::blocking::AnswerReader;
 // The resource types of a daemon, and their names in access rules.
 pub use crate::context::types::{OBJECT_TYPE_NAME, TypeList};
 
+/// The names, checks and tasks of roles and groups.
+pub mod roles {
+    pub use crate::roles::announcement::announced_shards;
+    pub use crate::roles::error::{check_label, check_name, check_shard_count};
+    pub use crate::roles::names::{InternalLock, SEPARATOR, bell_name};
+    pub use crate::roles::tasks::Task;
+}
+
 /// Administration of objects, transactions and operations.
 #[cfg(feature = "txn")]
 pub mod objects {

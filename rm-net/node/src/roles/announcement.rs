@@ -9,12 +9,14 @@
 //!    completes their `wanted()`. Its label is the [`Announcement`]. A later watcher finds that
 //!    label in the `Busy` error of a `try_read`. Nothing depends on the grant of the bell.
 //!
-//! The lock names and the format of the label must stay the same in all versions.
+//! The format of the label must stay the same in all versions.
 
 use std::convert::Infallible;
 
-use super::error::SEPARATOR;
-use super::requests::{Interruption, write_if_reachable};
+use rm_rwlock::RwLock;
+
+use super::names::{bell_name, presence_name};
+use super::requests::{Interruption, acquire_if_reachable, write_if_reachable};
 use crate::client::Client;
 
 /// A leader, or a member of a group.
@@ -63,7 +65,9 @@ impl Announcement {
         // The bell is released first, so that watchers do not find it after the departure.
         let ring = async {
             let text = format!("{fence} {} {label}", self.shards);
-            let bell = write_if_reachable(client, &bell_name(seat), &text).await?;
+            // A frozen watcher delays this request, which delays no application.
+            let request = |bell: &RwLock| bell.write_owned().label(&*text).standby();
+            let bell = acquire_if_reachable(client, &bell_name(seat), request).await?;
             Err(Interruption::Lost(bell.lost().await))
         };
         tokio::select! {
@@ -74,10 +78,8 @@ impl Announcement {
     }
 }
 
-pub(super) fn presence_name(seat: &str, fence: u64) -> String {
-    format!("{seat}{SEPARATOR}alive/{fence}")
-}
-
-pub(super) fn bell_name(seat: &str) -> String {
-    format!("{seat}{SEPARATOR}bell")
+/// Returns the number of shards that the label of a request for a member's bell states.
+#[must_use]
+pub fn announced_shards(label: &str) -> Option<usize> {
+    Announcement::parse(label).map(|announcement| announcement.shards)
 }

@@ -3,8 +3,8 @@
 use rm_core::runtime::AcquireError;
 use thiserror::Error;
 
-/// The text that separates the name of a role or group from the names of its auxiliary locks.
-pub(super) const SEPARATOR: &str = "/@";
+use super::names::SEPARATOR;
+
 /// Maximum length of a name, in bytes. The longest auxiliary lock name adds 38 bytes.
 const NAME_BYTES_MAX: usize = 200;
 /// Maximum length of a label, in bytes. An announcement adds 26 bytes, and must fit into 128.
@@ -55,17 +55,39 @@ impl RoleError {
     pub(super) const CLOSED: Self = Self::Acquire(AcquireError::ShuttingDown);
 }
 
-pub(super) fn check_name(name: &str) -> Result<(), RoleError> {
+/// Checks the name of a role or group.
+///
+/// # Errors
+///
+/// Fails with [`RoleError::BadName`].
+pub fn check_name(name: &str) -> Result<(), RoleError> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(SEPARATOR) {
         return Err(RoleError::BadName);
     }
     Ok(())
 }
 
-pub(super) const fn check_label(label: &str) -> Result<(), RoleError> {
+/// Checks the label of a candidate or member.
+///
+/// # Errors
+///
+/// Fails with [`RoleError::LabelTooLong`].
+pub const fn check_label(label: &str) -> Result<(), RoleError> {
     match label.len() {
         0..=LABEL_BYTES_MAX => Ok(()),
         bytes => Err(RoleError::LabelTooLong { bytes }),
+    }
+}
+
+/// Checks a group's number of shards.
+///
+/// # Errors
+///
+/// Fails with [`RoleError::TooManyShards`].
+pub const fn check_shard_count(shards: usize) -> Result<(), RoleError> {
+    match shards {
+        0..=SHARDS_MAX => Ok(()),
+        shards => Err(RoleError::TooManyShards { shards }),
     }
 }
 

@@ -1,7 +1,8 @@
 //! Groups, whose members find each other and share shards.
 
 use super::announcement::Peer;
-use super::member::{Member, seat_name};
+use super::member::Member;
+use super::names::seat_name;
 use super::plan::SEATS;
 use super::view::{Seat, View};
 use super::watch::{Observed, Watch};
@@ -68,6 +69,8 @@ impl Group {
     ///
     /// Watchers receive `label`, which has at most 100 bytes. All members must pass the same number
     /// of `shards`, from 0 to 4,096. Their loads differ by at most 10%, or by one shard.
+    ///
+    /// A member gets no shard while a shard of another number has an owner.
     pub fn join(&self, label: &str, shards: usize) -> Member {
         Member::start(&self.client, &self.name, self.view.clone(), label, shards)
     }

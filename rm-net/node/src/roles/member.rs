@@ -13,7 +13,8 @@ use tokio::time::sleep;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::announcement::Announcement;
-use super::error::{RoleError, SEPARATOR, SHARDS_MAX, check_label, none_if_closed};
+use super::error::{RoleError, check_label, check_shard_count, none_if_closed};
+use super::names::seat_name;
 use super::plan::{choice, plan};
 use super::requests::{Interruption, check_retry, is_reachable};
 use super::shards::{Inbox, MemberStatus, Membership, ShardTasks};
@@ -71,23 +72,30 @@ impl Member {
         }
     }
 
-    /// Waits for the next shard that this member gains. Returns `None` after the client has shut
-    /// down. This method is cancel safe.
+    /// Waits for the next shard that this member gains. Returns `None` once the client has begun
+    /// to shut down. This method is cancel safe.
     ///
-    /// A shard that you drop before it is revoked is offered again. If you accept no shard for a
-    /// lease, the member is [suspended](MemberStatus::Suspended), so that others serve its shards.
+    /// A shard that you drop before it is revoked is offered again. To give your shards up,
+    /// drop the member. If you accept no shard for a lease, the member is
+    /// [suspended](MemberStatus::Suspended), so that others serve its shards.
     ///
     /// # Errors
     ///
     /// Fails if an argument is invalid, if the group has another number of shards, or if an access
     /// rule forbids a request. The membership has then ended.
     pub async fn next(&mut self) -> Result<Option<Shard>, RoleError> {
+        self.accept().await
+    }
+
+    /// Like [`next`](Self::next), for a member that is shared.
+    #[doc(hidden)]
+    pub async fn accept(&self) -> Result<Option<Shard>, RoleError> {
         if self.membership.client.is_inherited() {
             return Err(AcquireError::Inherited.into());
         }
 
         let mut changes = self.membership.inbox.subscribe();
-        loop {
+        while !self.membership.client.terms.are_revoked() {
             let mut outcome = None;
             self.membership.inbox.send_if_modified(|inbox| {
                 outcome = take_outcome(inbox);
@@ -105,6 +113,7 @@ impl Member {
                 None => drop(changes.changed().await),
             }
         }
+        Ok(None)
     }
 
     /// Returns whether the member is part of the group, or else why it is not. Each such reason is
@@ -129,10 +138,6 @@ fn take_outcome(inbox: &mut Inbox) -> Option<Result<Shard, RoleError>> {
     Some(Ok(shard))
 }
 
-pub(super) fn seat_name(group: &str, seat: usize) -> String {
-    format!("{group}{SEPARATOR}seat/{seat}")
-}
-
 /// The reason why a member leaves its seat.
 enum Departure {
     Interrupted(Interruption),
@@ -153,9 +158,10 @@ struct Driver {
 impl Driver {
     async fn run(mut self) {
         // The view fails when the client shuts down, which must end every step of the member.
-        let mut view = self.view.clone();
+        let (mut view, client) = (self.view.clone(), self.membership.client.clone());
         let Err(error) = tokio::select! {
             biased;
+            () = client.terms.revoked() => Err(RoleError::CLOSED),
             failed = self.stay_in_group() => failed,
             failed = view.wait_for(|_| None) => failed,
         };
@@ -164,17 +170,14 @@ impl Driver {
 
     async fn stay_in_group(&mut self) -> Result<Infallible, RoleError> {
         check_label(&self.membership.label)?;
-        let shards = self.membership.shards;
-        if shards > SHARDS_MAX {
-            return Err(RoleError::TooManyShards { shards });
-        }
+        check_shard_count(self.membership.shards)?;
 
         loop {
             let (seat, guard) = self.take_seat().await?;
             self.report(MemberStatus::Joined);
             let departure = self.serve(seat, guard).await?;
 
-            self.shards.assign(|_| false);
+            self.shards.leave();
             self.recover(departure).await?;
         }
     }
@@ -207,7 +210,7 @@ impl Driver {
                     Ok(guard) => return Ok((seat, guard)),
                     Err(AcquireError::Busy { .. }) => {}
                     Err(error) => {
-                        check_retry(&lock, error)?;
+                        check_retry(lock.resource(), error)?;
                         obstacle = MemberStatus::Unreachable;
                     }
                 }
@@ -231,11 +234,12 @@ impl Driver {
         let name = seat_name(&membership.group, seat);
         let _earlier_report = self.interrupted.try_recv();
 
-        let mut view = self.view.clone();
+        let (mut view, permit_lost) = (self.view.clone(), self.shards.hold_permit());
         tokio::select! {
             biased;
             reason = guard.lost() => Ok(Departure::Interrupted(Interruption::Lost(reason))),
             cause = announcement.publish(client, &name) => Ok(Departure::Interrupted(cause)),
+            cause = permit_lost => Ok(Departure::Interrupted(cause)),
             Some(cause) = self.interrupted.recv() => Ok(Departure::Interrupted(cause)),
             Err(error) = follow_plan(membership, &mut self.view, &mut self.shards, seat) => Err(error),
             lasted = long_incompleteness(client, &mut view) => lasted.map(|()| Departure::ViewIncomplete),

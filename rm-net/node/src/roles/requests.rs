@@ -1,7 +1,8 @@
 //! Lock requests that outlast temporary failures, and the detection of lasting outages.
 
 use rm_core::owner::Owner;
-use rm_core::runtime::AcquireError;
+use rm_core::resource::ResourceType;
+use rm_core::runtime::{AcquireError, Handle};
 use rm_rwlock::{LostReason, OwnedWriteGuard, RwLock};
 
 use super::tasks::{pause, sleep_for_lease};
@@ -21,11 +22,14 @@ pub(super) enum Interruption {
     Failed(AcquireError),
 }
 
-/// Returns `error` if repeating the request for `lock` cannot help.
-pub(super) fn check_retry(lock: &RwLock, error: AcquireError) -> Result<(), AcquireError> {
+/// Returns `error` if repeating the request for `resource` cannot help.
+pub(super) fn check_retry<T: ResourceType>(
+    resource: Option<&Handle<T>>,
+    error: AcquireError,
+) -> Result<(), AcquireError> {
     // A server that shuts down causes the same error as the client's own shutdown.
-    let is_server_stopping = error == AcquireError::ShuttingDown
-        && (lock.resource()).is_some_and(|it| !it.is_closed() && !it.with_owner(Owner::is_shut));
+    let is_open = |it: &Handle<T>| !it.is_closed() && !it.with_owner(Owner::is_shut);
+    let is_server_stopping = error == AcquireError::ShuttingDown && resource.is_some_and(is_open);
 
     if error.is_temporary() || is_server_stopping {
         return Ok(());
@@ -33,16 +37,16 @@ pub(super) fn check_retry(lock: &RwLock, error: AcquireError) -> Result<(), Acqu
     Err(error)
 }
 
-/// Repeats a request for `lock` until it is granted or fails permanently.
-pub(super) async fn acquire<G, R: Future<Output = Result<G, AcquireError>>>(
+/// Repeats a request for `resource` until it is granted or fails permanently.
+pub(super) async fn acquire<T: ResourceType, G, R: Future<Output = Result<G, AcquireError>>>(
     client: &Client,
-    lock: &RwLock,
-    request: impl Fn(&RwLock) -> R,
+    resource: Option<&Handle<T>>,
+    request: impl Fn() -> R,
 ) -> Result<G, AcquireError> {
     loop {
-        match request(lock).await {
+        match request().await {
             Ok(guard) => return Ok(guard),
-            Err(error) => check_retry(lock, error)?,
+            Err(error) => check_retry(resource, error)?,
         }
         pause(client).await;
     }
@@ -54,10 +58,19 @@ pub(super) async fn write_if_reachable(
     name: &str,
     label: &str,
 ) -> Result<OwnedWriteGuard, Interruption> {
+    acquire_if_reachable(client, name, |lock| lock.write_owned().label(label)).await
+}
+
+/// Repeats a request for the lock `name`, unless its server is unreachable for a lease.
+pub(super) async fn acquire_if_reachable<G, R: Future<Output = Result<G, AcquireError>>>(
+    client: &Client,
+    name: &str,
+    request: impl Fn(&RwLock) -> R,
+) -> Result<G, Interruption> {
     let lock = client.rw_lock(name);
     tokio::select! {
         biased;
-        guard = acquire(client, &lock, |lock| lock.write_owned().label(label)) => {
+        guard = acquire(client, lock.resource(), || request(&lock)) => {
             guard.map_err(Interruption::Failed)
         }
         () = outage(client, || is_reachable(&lock)) => Err(Interruption::Unreachable(lock.clone())),

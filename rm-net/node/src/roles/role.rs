@@ -1,14 +1,18 @@
 //! Roles, which have one leader at a time.
 
-use rm_rwlock::{OwnedWriteGuard, RwLock};
+use std::panic::Location;
+
+use rm_core::monitor;
+use rm_rwlock::OwnedWriteGuard;
 use tokio::sync::watch;
 
 use super::announcement::{Announcement, Peer};
 use super::error::{RoleError, check_label, check_name, none_if_closed};
+use super::leaders::view_of_leader;
 use super::requests::{Interruption, acquire};
 use super::tasks::{Task, pause};
 use super::term::Term;
-use super::view::{Seat, View};
+use super::view::Seat;
 use super::watch::{Observed, Watch};
 use crate::client::Client;
 
@@ -30,7 +34,8 @@ impl Client {
 
 /// A role that one process has at a time, such as the leader of a service.
 ///
-/// The role is the write lock of the same name, so [`RwLock::writer`] also finds the leader.
+/// The role is the write lock of the same name, so [`RwLock::writer`](rm_rwlock::RwLock::writer) also
+/// finds the leader.
 ///
 /// # Examples
 ///
@@ -59,8 +64,8 @@ pub struct Role {
 }
 
 impl Role {
-    /// Waits until this client is the leader, also through outages. Returns `None` after the client
-    /// has shut down.
+    /// Waits until this client is the leader, also through outages. Returns `None` once the client
+    /// has begun to shut down.
     ///
     /// Watchers receive `label`, which has at most 100 bytes. Candidates are elected in the order
     /// of their calls. This method is cancel safe, but a canceled call loses its place in the queue.
@@ -68,13 +73,34 @@ impl Role {
     /// # Errors
     ///
     /// Fails if the name or the label is invalid, or if an access rule forbids the request.
-    pub async fn campaign(&self, label: &str) -> Result<Option<Term>, RoleError> {
+    #[track_caller]
+    pub fn campaign(
+        &self,
+        label: &str,
+    ) -> impl Future<Output = Result<Option<Term>, RoleError>> + Send {
+        self.campaign_from(Location::caller(), label)
+    }
+
+    /// Campaigns for the call at `site`, which the trace of a model shows.
+    async fn campaign_from(
+        &self,
+        site: &'static Location<'static>,
+        label: &str,
+    ) -> Result<Option<Term>, RoleError> {
         check_name(&self.name)?;
         check_label(label)?;
 
         let lock = self.client.rw_lock(&self.name);
-        let request = |lock: &RwLock| lock.write_owned().label(label).standby();
-        let guard = acquire(&self.client, &lock, request).await;
+        let request = || {
+            let request = lock.write_owned().label(label).standby();
+            monitor::on_call_at(lock.resource().map(|it| it.key()), site);
+            request
+        };
+        let guard = tokio::select! {
+            biased;
+            () = self.client.terms.revoked() => return Ok(None),
+            guard = acquire(&self.client, lock.resource(), request) => guard,
+        };
         let term = guard.map(|guard| self.begin_term(guard, label));
         none_if_closed(term.map_err(Into::into))
     }
@@ -107,16 +133,18 @@ impl Role {
             };
             tracing::warn!(target: LOG_TARGET, role = ?name, cause, "the term ends, because the leader cannot announce itself");
         };
-        Term::new(guard, is_assigned, Task::spawn(&self.client, announcer))
+        let announcer = Task::spawn(&self.client, announcer);
+        Term::of_leader(&self.client, guard, is_assigned, announcer)
     }
 
     /// Starts to watch the leader, which is `None` while the role is vacant.
     ///
-    /// The watch sees only leaders that called [`campaign`](Self::campaign). To follow a plain write
-    /// lock, use [`RwLock::writer_changed`].
+    /// The leader is any holder of the role's write lock. A leader that has called
+    /// [`campaign`](Self::campaign) notifies the watch. At other times, the watch polls the writer
+    /// every 250 ms. With access rules, that needs `inspect`, or the state is unknown.
     #[must_use]
     pub fn watch(&self) -> Watch<Option<Peer>> {
-        let view = View::start(&self.client, &self.name, vec![self.name.clone()]);
+        let view = view_of_leader(&self.client, &self.name);
         Watch::new(view, |seats| match &seats[0] {
             Seat::Taken(leader) => Observed::Known(Some(leader.peer.clone())),
             Seat::Vacant => Observed::Known(None),

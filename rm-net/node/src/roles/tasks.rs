@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rm_core::lease::LEASE_DEFAULT;
+use rm_core::monitor::LibraryTask;
 use rm_process::{ProcessBound, Unpoisoned as _};
 
 use crate::client::Client;
@@ -25,16 +26,14 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// On the client's thread, the drop also releases the task's guards before it returns. Otherwise a
 /// process that exits immediately afterward would keep those locks for a lease.
 #[derive(Default)]
-pub(super) struct Task {
+pub struct Task {
     _future: Option<ProcessBound<SharedFuture>>,
     _handle: Option<AbortOnDrop<()>>,
 }
 
 impl Task {
-    pub(super) fn spawn(
-        client: &Client,
-        future: impl Future<Output = ()> + Send + 'static,
-    ) -> Self {
+    /// Starts `future` in the background of `client`.
+    pub fn spawn(client: &Client, future: impl Future<Output = ()> + Send + 'static) -> Self {
         if client.is_inherited() {
             return Self::default();
         }
@@ -46,7 +45,7 @@ impl Task {
                 (Some(ProcessBound::new(shared)), handle)
             }
             // A model can suspend a task in the middle of a poll, so the poll must hold no mutex.
-            None => (None, task::spawn(future)),
+            None => (None, task::spawn(as_library_task(future))),
         };
         Self {
             _future: shared,
@@ -59,6 +58,12 @@ impl fmt::Debug for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Task").finish_non_exhaustive()
     }
+}
+
+/// Runs `future` in a task that a model leaves out of its traces and warnings.
+async fn as_library_task(future: impl Future<Output = ()>) {
+    let _mark = LibraryTask::enter();
+    future.await;
 }
 
 type BoxFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -85,9 +90,14 @@ impl Drop for SharedFuture {
 
 /// Waits for [`RETRY_PAUSE`], in any runtime.
 pub(super) async fn pause(client: &Client) {
+    pause_for(client, RETRY_PAUSE).await;
+}
+
+/// Waits for `duration`, in any runtime.
+pub(crate) async fn pause_for(client: &Client, duration: Duration) {
     match client.task_executor() {
-        Some(executor) => executor.pause(RETRY_PAUSE).await,
-        None => tokio::time::sleep(RETRY_PAUSE).await,
+        Some(executor) => executor.pause(duration).await,
+        None => tokio::time::sleep(duration).await,
     }
 }
 

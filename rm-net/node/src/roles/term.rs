@@ -1,16 +1,21 @@
 //! The ownership of a role or a shard.
 
+use std::future::pending;
 use std::ops::Deref;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::runtime::{Fenced, LossSignal};
 use rm_process::ProcessBound;
 use rm_rwlock::{LostReason, OwnedWriteGuard};
+use rm_types::semaphore::OwnedPermit;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::tasks::Task;
+use crate::client::Client;
+use crate::client::terms::LiveTerm;
 
 /// The ownership of a role or a shard. Dropping the term releases its write lock.
 ///
@@ -23,6 +28,8 @@ pub struct Term {
     /// The task that announces a leader. It is declared first, so that it ends before the release.
     _announcer: Task,
     guard: OwnedWriteGuard,
+    /// For a shard, its member's permit to use that number of shards.
+    permit: Option<Arc<OwnedPermit>>,
     signals: ProcessBound<Signals>,
 }
 
@@ -33,22 +40,46 @@ struct Signals {
     is_assigned: watch::Receiver<bool>,
     /// Records the revocation for all callers, because `wanted` notifies only one of them.
     revoked: CancellationToken,
+    _live: LiveTerm,
+}
+
+impl Signals {
+    fn new(client: &Client, is_assigned: watch::Receiver<bool>) -> ProcessBound<Self> {
+        let (live, revoked) = client.terms.begin();
+        ProcessBound::new(Self {
+            is_assigned,
+            revoked,
+            _live: live,
+        })
+    }
 }
 
 impl Term {
-    pub(super) fn new(
+    pub(super) fn of_leader(
+        client: &Client,
         guard: OwnedWriteGuard,
         is_assigned: watch::Receiver<bool>,
         announcer: Task,
     ) -> Self {
-        let signals = Signals {
-            is_assigned,
-            revoked: CancellationToken::new(),
-        };
         Self {
             _announcer: announcer,
             guard,
-            signals: ProcessBound::new(signals),
+            permit: None,
+            signals: Signals::new(client, is_assigned),
+        }
+    }
+
+    pub(super) fn of_shard(
+        client: &Client,
+        guard: OwnedWriteGuard,
+        is_assigned: watch::Receiver<bool>,
+        permit: Arc<OwnedPermit>,
+    ) -> Self {
+        Self {
+            _announcer: Task::default(),
+            guard,
+            permit: Some(permit),
+            signals: Signals::new(client, is_assigned),
         }
     }
 
@@ -63,22 +94,34 @@ impl Term {
     #[must_use]
     #[track_caller]
     pub fn is_valid(&self) -> bool {
-        self.guard.is_valid()
+        self.guard.is_valid() && self.permit.as_ref().is_none_or(|permit| permit.is_valid())
     }
 
     /// Returns how long the term remains valid if its lease is not renewed. See
     /// [`Guard::valid_for`](rm_rwlock::Guard::valid_for).
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
-        self.guard.valid_for()
+        let of_permit = self.permit.as_ref().and_then(|permit| permit.valid_for());
+        self.guard.valid_for().into_iter().chain(of_permit).min()
     }
 
     /// Waits until the lock is lost, and returns the reason. This method is cancel safe.
     pub async fn lost(&self) -> LostReason {
-        self.guard.lost().await
+        tokio::select! {
+            biased;
+            reason = self.guard.lost() => reason,
+            reason = self.permit_lost() => reason,
+        }
     }
 
-    /// Returns a future that completes when the term is lost or dropped.
+    async fn permit_lost(&self) -> LostReason {
+        match &self.permit {
+            Some(permit) => permit.lost().await,
+            None => pending().await,
+        }
+    }
+
+    /// Returns a future that completes when the write lock is lost or released.
     pub(super) fn loss_signal(&self) -> LossSignal {
         self.guard.loss_signal()
     }
@@ -94,7 +137,9 @@ impl Term {
     /// - The leader cannot announce itself to watchers.
     ///
     /// Except in the first case, the lock stays held until you drop the term, so you can still
-    /// flush. Any number of tasks can wait, and later calls complete immediately. This method is
+    /// flush. A graceful shutdown accepts requests for other locks during the first half of its time.
+    ///
+    /// Any number of tasks can wait, and later calls complete immediately. This method is
     /// cancel safe.
     pub async fn revoked(&self) {
         if ProcessBound::is_inherited(&self.signals) {
@@ -112,6 +157,7 @@ impl Term {
             let continues = tokio::select! {
                 biased;
                 () = self.signals.revoked.cancelled() => false,
+                _ = self.permit_lost() => false,
                 changed = is_assigned.changed() => changed.is_ok(),
                 waiter = self.guard.wanted() => waiter.is_ok_and(|waiter| !waiter.is_shutdown),
             };

@@ -5,7 +5,7 @@
 //! seen afterward, and the views of all clients converge.
 
 use std::convert::Infallible;
-use std::future::ready;
+use std::future::{pending, ready};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +14,9 @@ use rm_rwlock::{OwnedReadGuard, RwLock};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::announcement::{Announcement, bell_name, presence_name};
-use super::error::{RoleError, SEPARATOR, check_name};
+use super::announcement::Announcement;
+use super::error::{RoleError, check_name};
+use super::names::{bell_name, extra_seat_name, presence_name};
 use super::requests::{acquire, check_retry, outage};
 use super::tasks::{RETRY_PAUSE, Task};
 use crate::client::Client;
@@ -26,6 +27,8 @@ const WATCHER: &str = "watcher";
 /// The first pause after an inconclusive answer. Each further pause is twice as long.
 const BACKOFF_MIN: Duration = Duration::from_millis(8);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// A bell is released when its validity has shrunk by this factor.
+const LOW_LEASE_DIVISOR: u32 = 3;
 
 /// What a watcher knows about one seat.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,25 +74,38 @@ pub(super) struct View {
 impl View {
     /// Starts to watch the seats called `seats`, which belong to the role or group `name`.
     pub(super) fn start(client: &Client, name: &str, mut seats: Vec<String>) -> Self {
-        seats.push(format!("{name}{SEPARATOR}watch"));
+        seats.push(extra_seat_name(name));
         let initial = check_name(name).map(|()| vec![Seat::Pending; seats.len()]);
         if initial.is_err() {
             seats.clear();
         }
 
         let (sender, receiver) = watch::channel(initial);
-        let spawn = |(index, seat)| {
+        let spawn = |(index, seat): (usize, String)| {
             let follower = Follower {
                 client: client.clone(),
                 seat,
-                index,
-                seats: sender.clone(),
+                state: SeatWriter::new(&sender, index),
             };
             Task::spawn(client, follower.run())
         };
         Self {
             seats: receiver,
             _tasks: seats.into_iter().enumerate().map(spawn).collect(),
+            client: client.clone(),
+        }
+    }
+
+    /// Starts a view of one seat, whose state the future that `follow` returns keeps up to date.
+    pub(super) fn of_one_seat<F: Future<Output = ()> + Send + 'static>(
+        client: &Client,
+        follow: impl FnOnce(SeatWriter) -> F,
+    ) -> Self {
+        let (sender, seats) = watch::channel(Ok(vec![Seat::Pending]));
+        let task = Task::spawn(client, follow(SeatWriter::new(&sender, 0)));
+        Self {
+            seats,
+            _tasks: Arc::new([task]),
             client: client.clone(),
         }
     }
@@ -132,22 +148,53 @@ impl View {
     }
 }
 
+/// The access to one seat of a view.
+pub(super) struct SeatWriter {
+    seats: watch::Sender<Seats>,
+    index: usize,
+}
+
+impl SeatWriter {
+    fn new(seats: &watch::Sender<Seats>, index: usize) -> Self {
+        let seats = seats.clone();
+        Self { seats, index }
+    }
+
+    fn is(&self, state: &Seat) -> bool {
+        matches!(&*self.seats.borrow(), Ok(seats) if seats[self.index] == *state)
+    }
+
+    pub(super) fn set(&self, state: Seat) {
+        self.seats.send_if_modified(|seats| match seats {
+            Ok(seats) if seats[self.index] != state => {
+                seats[self.index] = state;
+                true
+            }
+            Ok(_) | Err(_) => false,
+        });
+    }
+
+    /// Ends the whole view, unless it has ended.
+    pub(super) fn fail(&self, error: RoleError) {
+        self.seats.send_modify(|seats| {
+            if seats.is_ok() {
+                *seats = Err(error);
+            }
+        });
+    }
+}
+
 /// The task that keeps one seat of a view up to date.
 struct Follower {
     client: Client,
     seat: String,
-    index: usize,
-    seats: watch::Sender<Seats>,
+    state: SeatWriter,
 }
 
 impl Follower {
     async fn run(self) {
         let Err(error) = self.follow().await;
-        self.seats.send_modify(|seats| {
-            if seats.is_ok() {
-                *seats = Err(error.into());
-            }
-        });
+        self.state.fail(error.into());
     }
 
     async fn follow(&self) -> Result<Infallible, AcquireError> {
@@ -156,11 +203,11 @@ impl Follower {
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         loop {
             let found = match bell.try_read_owned().label(WATCHER).await {
-                Ok(guard) => self.wait_for_arrival(guard).await,
+                Ok(guard) => self.wait_for_arrival(&bell, guard).await,
                 Err(AcquireError::Busy { holders }) => self.identify(&holders, departed),
                 Err(error) => {
-                    check_retry(&bell, error)?;
-                    self.set(Seat::Unreachable);
+                    check_retry(bell.resource(), error)?;
+                    self.state.set(Seat::Unreachable);
                     None
                 }
             };
@@ -178,15 +225,24 @@ impl Follower {
     }
 
     /// Holds the bell of a vacant seat until it is wanted. A shutdown has no announcement.
-    async fn wait_for_arrival(&self, bell: OwnedReadGuard) -> Option<Announcement> {
-        self.set(Seat::Vacant);
-        match bell.wanted().await {
-            Ok(waiter) => Announcement::parse(&waiter.label),
-            Err(_) => {
-                self.set(Seat::Unreachable);
-                None
+    async fn wait_for_arrival(&self, bell: &RwLock, guard: OwnedReadGuard) -> Option<Announcement> {
+        self.state.set(Seat::Vacant);
+        let wanted = tokio::select! {
+            biased;
+            wanted = guard.wanted() => Some(wanted),
+            () = self.until_lease_is_low(&guard) => None,
+        };
+        drop(guard);
+
+        match wanted {
+            Some(Ok(waiter)) => return Announcement::parse(&waiter.label),
+            Some(Err(_)) => self.state.set(Seat::Unreachable),
+            None => {
+                self.state.set(Seat::Unreachable);
+                until_lease_changes(bell).await;
             }
         }
+        None
     }
 
     /// Returns the latest announcement among the blockers of the bell.
@@ -197,8 +253,8 @@ impl Follower {
 
         // An anonymous blocker of a vacant seat is usually the holder that has just departed.
         match &latest {
-            Some(holder) if Some(holder.peer.fence) == departed => self.set(Seat::Vacant),
-            None if !self.is(&Seat::Vacant) => self.set(Seat::Unresponsive),
+            Some(holder) if Some(holder.peer.fence) == departed => self.state.set(Seat::Vacant),
+            None if !self.state.is(&Seat::Vacant) => self.state.set(Seat::Unresponsive),
             Some(_) | None => {}
         }
         latest
@@ -208,46 +264,67 @@ impl Follower {
     async fn wait_for_departure(&self, holder: Announcement) -> Result<(), AcquireError> {
         let name = presence_name(&self.seat, holder.peer.fence);
         let presence = self.client.rw_lock(name);
-        let request = |lock: &RwLock| lock.read_owned().label(WATCHER).standby();
+        let request = || presence.read_owned().label(WATCHER).standby();
 
         tokio::select! {
             biased;
             never = self.report_while_connected(&presence, Seat::Taken(holder)) => match never {},
-            guard = acquire(&self.client, &presence, request) => drop(guard?),
+            guard = acquire(&self.client, presence.resource(), request) => drop(guard?),
         }
-        self.set(Seat::Vacant);
+        self.state.set(Seat::Vacant);
         Ok(())
     }
 
     /// Reports `state`, except while the client has no lease from the server of `lock`. This
     /// detects a broken link to one member of a cluster, and sends no message.
     async fn report_while_connected(&self, lock: &RwLock, state: Seat) -> Infallible {
-        let has_lease = || {
-            let left = lock.resource().and_then(|it| it.lease_valid_for());
-            left.is_some_and(|left| !left.is_zero())
-        };
+        let has_lease = || !lease_left(lock).is_zero();
         loop {
-            self.set(state.clone());
+            self.state.set(state.clone());
             outage(&self.client, || ready(has_lease())).await;
 
-            self.set(Seat::Unreachable);
+            self.state.set(Seat::Unreachable);
             while !has_lease() {
                 sleep(RETRY_PAUSE).await;
             }
         }
     }
 
-    fn is(&self, state: &Seat) -> bool {
-        matches!(&*self.seats.borrow(), Ok(seats) if seats[self.index] == *state)
-    }
-
-    fn set(&self, state: Seat) {
-        self.seats.send_if_modified(|seats| match seats {
-            Ok(seats) if seats[self.index] != state => {
-                seats[self.index] = state;
-                true
+    /// Completes when the lease that covers `bell` has not been renewed for a long time.
+    ///
+    /// A client has one lease at its agent, and each server whose locks the client holds limits that
+    /// lease. A bell of an unreachable server would thus cost the client all its locks. The agent
+    /// does not report the server's lease, so the longest validity stands for it.
+    async fn until_lease_is_low(&self, bell: &OwnedReadGuard) {
+        let mut longest = Duration::ZERO;
+        while self.client.has_server()
+            && let Some(left) = bell.valid_for()
+        {
+            longest = longest.max(left);
+            match left.saturating_sub(longest / LOW_LEASE_DIVISOR) {
+                Duration::ZERO => return,
+                margin => sleep(margin).await,
             }
-            Ok(_) | Err(_) => false,
-        });
+        }
+        pending().await
     }
+}
+
+/// Waits until the client's lease for `lock` is extended or has ended.
+async fn until_lease_changes(lock: &RwLock) {
+    let mut earlier = lease_left(lock);
+    loop {
+        sleep(RETRY_PAUSE).await;
+        let left = lease_left(lock);
+        if left.is_zero() || left > earlier {
+            return;
+        }
+        earlier = left;
+    }
+}
+
+/// Returns the validity of the client's lease at the server of `lock`.
+fn lease_left(lock: &RwLock) -> Duration {
+    let left = lock.resource().and_then(|it| it.lease_valid_for());
+    left.unwrap_or_default()
 }

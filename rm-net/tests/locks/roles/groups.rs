@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rm_core::access::{Action, Rule, Rules};
+use rm_core::error::LostReason;
+use rm_core::resource::ResourceType as _;
 use rm_net::roles::{Member, MemberStatus, Peer, Watch};
 use rm_net::{AcquireError, Client, Observed, RoleError, Shard};
 use rm_test_support::net::{
@@ -11,8 +13,9 @@ use rm_test_support::net::{
     until_observed, within,
 };
 use rm_test_support::proxy::Proxy;
+use rm_types::SemaphoreType;
 
-use super::{force_release, relay_of};
+use super::{force_release, force_release_of, relay_of};
 
 async fn until_listed(watch: &mut Watch<Vec<Peer>>, labels: &[&str]) {
     until_observed(watch, |state| {
@@ -203,6 +206,40 @@ async fn newcomer_with_another_number_of_shards_fails() {
         joined.unwrap_err(),
         RoleError::TooManyShards { shards: 4_097 }
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn newcomer_gets_no_shard_while_one_of_another_number_has_an_owner() {
+    let client = Client::in_process();
+    let mut old = client.group("g").join("old", 1);
+    let flushing = next_shard(&mut old).await;
+    drop(old);
+    until_listed(&mut client.group("g").watch(), &[]).await;
+
+    let mut new = client.group("g").join("new", 2);
+    let early = tokio::time::timeout(Duration::from_secs(60), new.next()).await;
+    assert!(early.is_err() && flushing.is_valid());
+
+    drop(flushing);
+    let _both = [next_shard(&mut new).await, next_shard(&mut new).await];
+}
+
+#[tokio::test]
+async fn shard_is_lost_with_its_members_permit() {
+    let cluster = Cluster::start().await;
+    let mut member = cluster.client("a").await.group("g").join("a", 1);
+    let old = next_shard(&mut member).await;
+
+    force_release_of(&cluster, SemaphoreType::ID, "g/@shards#1000001").await;
+    assert_eq!(within("the loss", old.lost()).await, LostReason::Revoked);
+    within("the revocation", old.revoked()).await;
+    assert_eq!(
+        (old.is_valid(), old.valid_for()),
+        (false, Some(Duration::ZERO))
+    );
+
+    drop(old);
+    assert!(next_shard(&mut member).await.is_valid());
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use rm_net::{Client, Observed, RoleError};
+use rm_core::access::{Action, Rule, Rules};
+use rm_net::{AcquireError, Client, Observed, RoleError};
 use rm_test_support::net::{
     Cluster, TIMEOUT, connect, connect_with, elect, short_lease, until, until_leader,
     until_observed, within,
@@ -52,6 +53,85 @@ async fn writer_changed_sees_the_leader() {
     let writer = within("a writer", lock.writer_changed(None)).await;
     let writer = writer.unwrap().unwrap();
     assert_eq!((&*writer.label, writer.fence), ("a:80", term.fence()));
+}
+
+#[tokio::test]
+async fn watchers_see_a_leader_that_did_not_campaign() {
+    let cluster = Cluster::start().await;
+    let (_agent, behind) = relay_of(&cluster.endpoint, "agent").await;
+    let direct = cluster.client("direct").await;
+    let in_process = Client::in_process();
+    for (leader, watcher) in [
+        (&direct, &connect(&behind, "watcher").await),
+        (&in_process, &in_process),
+    ] {
+        let guard = leader.rw_lock("x").write_owned().label("plain").await;
+        let mut watch = watcher.role("x").watch();
+        let first = within("the first state", watch.next()).await.unwrap();
+        assert!(!matches!(first, Some(Observed::Known(None))));
+        if first == Some(Observed::Unknown) {
+            until_leader(&mut watch, Some("plain")).await;
+        }
+
+        drop(guard);
+        until_leader(&mut watch, None).await;
+        let term = elect(leader, "x", "announced").await;
+        until_leader(&mut watch, Some("announced")).await;
+
+        drop(term);
+        let _guard = leader.rw_lock("x").write_owned().label("next").await;
+        until_leader(&mut watch, Some("next")).await;
+    }
+}
+
+#[tokio::test]
+async fn watcher_that_may_not_inspect_reports_no_vacancy() {
+    let rule = Rule::new(["*"], [Action::Write]).unwrap();
+    let rules = Rules::new(vec![rule], vec![]).unwrap();
+    let cluster = Cluster::with(|builder| builder.rules(rules)).await;
+    let client = cluster.client("a").await;
+
+    let mut watch = client.role("x").watch();
+    let first = within("the first state", watch.next()).await;
+    assert_eq!(first, Ok(Some(Observed::Unknown)));
+    let _term = elect(&client, "x", "a").await;
+    until_leader(&mut watch, Some("a")).await;
+}
+
+#[tokio::test]
+async fn revoked_leader_can_take_a_lock_during_a_graceful_shutdown() {
+    let cluster = Cluster::start().await;
+    for client in [cluster.client("a").await, Client::in_process()] {
+        let term = elect(&client, "x", "a").await;
+        let flush = async {
+            term.revoked().await;
+            assert!(client.role("y").campaign("a").await.unwrap().is_none());
+            let guard = client.rw_lock("offsets").write_owned().await;
+            drop((guard.expect("the client still accepts requests"), term));
+        };
+
+        let (report, ()) = tokio::join!(client.shut_down_gracefully(TIMEOUT), flush);
+        assert!(report.is_complete);
+        let refused = client.rw_lock("offsets").write_owned().await;
+        assert_eq!(refused.unwrap_err(), AcquireError::ShuttingDown);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stuck_leader_delays_a_dropped_shutdown_by_half_of_its_time() {
+    let client = Client::in_process();
+    let _stuck = elect(&client, "x", "a").await;
+    let shutdown = client.shut_down_gracefully(Duration::from_secs(10));
+    let elapsed = tokio::time::timeout(Duration::from_secs(4), shutdown).await;
+    assert!(elapsed.is_err());
+
+    let lock = client.rw_lock("y");
+    assert!(lock.try_write().await.is_ok());
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(
+        lock.try_write().await.unwrap_err(),
+        AcquireError::ShuttingDown
+    );
 }
 
 #[tokio::test]

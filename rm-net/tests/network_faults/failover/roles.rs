@@ -173,6 +173,29 @@ async fn member_that_cannot_reach_one_server_leaves_until_it_can() {
     until_balanced(&[&healthy, &cut_off], SHARDS).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn watch_behind_an_agent_that_cannot_reach_one_server_costs_no_lock() {
+    let Some((trio, _, cut)) = cluster_with_victim().await else {
+        return;
+    };
+    let agent = Node::builder().name("victim-agent").listen("127.0.0.1:0");
+    let agent = agent.creditor(trio.endpoint("a")).start().await.unwrap();
+    let behind = agent.addresses()[0].to_string();
+    let (watcher, witness) = (connect(&behind, "x").await, connect(&behind, "y").await);
+    let kept = write(&watcher, &trio.locks_of("a", 1)[0]).await;
+    let doomed = write(&witness, &trio.locks_of("d", 1)[0]).await;
+    let mut watch = watcher.group("g").watch();
+    until_observed(&mut watch, |state| *state != Observed::Unknown).await;
+
+    cut.send_replace(true);
+    until_observed(&mut watch, |state| *state == Observed::Unknown).await;
+    within("the agent's lease at d ends", doomed.lost()).await;
+
+    cut.send_replace(false);
+    until_observed(&mut watch, |state| *state != Observed::Unknown).await;
+    assert!(kept.is_valid());
+}
+
 /// Returns the name of a role of whose locks `d` is the root of only the one with `suffix`.
 fn role_with_one_lock_at_d(trio: &Trio, suffix: &str) -> String {
     let is_suitable = |role: &String| {

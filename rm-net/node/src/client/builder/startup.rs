@@ -49,7 +49,7 @@ impl ClientBuilder {
         let name = self.name.unwrap_or_else(default_name);
         let (context, domain) = in_process::start(&self.types, &name, self.threads);
         let backend = ClientBackend::InProcess(context);
-        Client { domain, backend }
+        Client::new(domain, backend)
     }
 
     /// Creates a client that holds locks for others, as the incarnation that `ticket` identifies.
@@ -116,7 +116,7 @@ impl ClientBuilder {
             #[cfg(feature = "txn")]
             pending_begins: PendingBegins::default(),
         });
-        Ok(Client { domain, backend })
+        Ok(Client::new(domain, backend))
     }
 
     /// Returns the client's endpoints, and prepares the transport for them.
