@@ -103,6 +103,7 @@ type Options struct {
 	Timeout       time.Duration // How long to wait for the lock. A negative timeout is like Try.
 	Try           bool          // Do not wait for other holders.
 	ReleaseOnExit bool          // On a Unix socket, free the lock as soon as this process exits.
+	Standby       bool          // Wait as a candidate for a leader's lock, which is not reported as contention.
 	Units         uint64        // How many units of a semaphore to acquire. The default is 1.
 
 	// MaxHold is the longest time for the hold, if it is not zero. The hold then counts as lost, and
@@ -228,6 +229,9 @@ func newRequest(agent *agent, names []string, fields map[string]any, options Opt
 	}
 	if options.ReleaseOnExit {
 		r.fields["release_on_exit"] = true
+	}
+	if options.Standby {
+		r.fields["standby"] = true
 	}
 	if options.Units != 0 {
 		r.fields["units"] = options.Units

@@ -310,6 +310,13 @@ public final class RmLock implements AutoCloseable {
       return set("release_on_exit", String.valueOf(releases));
     }
 
+    /** Waits as a candidate for a leader's lock, which is not reported as contention. */
+    public Request standby(boolean isStandby) {
+      // An agent of 0.2.0 rejects the field.
+      fields.remove("standby");
+      return isStandby ? set("standby", "true") : this;
+    }
+
     private Request set(String field, String json) {
       fields.put(field, json);
       return this;

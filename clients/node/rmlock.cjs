@@ -39,6 +39,7 @@ const OPTION_TYPES = {
   timeoutMs: "number",
   maxHoldMs: "number",
   releaseOnExit: "boolean",
+  standby: "boolean",
   signal: "AbortSignal",
 };
 
@@ -154,6 +155,7 @@ class LockRequest {
     this.#end = this.#silentUntil = now() + (this.#timeoutMs || DECISION_MS);
     this.#fields = { ...target, type, mode, label: label ?? DEFAULT_LABEL, lease_ms: this.#leaseMs };
     if (releaseOnExit) this.#fields.release_on_exit = true;
+    if (options.standby) this.#fields.standby = true;
   }
 
   /** Makes a request without a timeout fail if the agent gives no first answer within the lease. */

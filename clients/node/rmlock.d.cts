@@ -23,6 +23,8 @@ export interface LockOptions {
   maxHoldMs?: number | undefined;
   /** On a Unix socket, frees the lock as soon as this process exits. */
   releaseOnExit?: boolean | undefined;
+  /** Waits as a candidate for a leader's lock, which is not reported as contention. */
+  standby?: boolean | undefined;
   /** Withdraws a waiting request. It has no effect on a hold. */
   signal?: AbortSignal | undefined;
 }

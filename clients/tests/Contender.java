@@ -122,6 +122,7 @@ public final class Contender {
   private void request(String command) throws IOException, InterruptedException {
     RmLock.Request request = target(name + (settings.containsKey("name") ? "\ud800" : ""));
     request.releaseOnExit(command.equals("exit"));
+    request.standby(settings.containsKey("standby"));
     if (!settings.containsKey("label")) {
       request.label("replaced").label(name);
     }

@@ -56,6 +56,7 @@ async function request() {
     leaseMs: number("lease_ms"),
     timeoutMs: number("timeout_ms"),
     releaseOnExit: command === "exit",
+    standby: settings.standby === "true",
     signal: settings.cancel_ms && AbortSignal.timeout(number("cancel_ms")),
   }).finally(async () => {
     if (command !== "timed") return;

@@ -120,6 +120,7 @@ func once() error {
 		Timeout:       duration("timeout_ms"),
 		Try:           setting("timeout_ms") == "0",
 		ReleaseOnExit: command == "exit",
+		Standby:       setting("standby") == "true",
 	}
 	if setting("label") == "default" {
 		options.Label = ""

@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use rm_core::driver::Driver;
-use rm_node::internal::{HandoverExt as _, NodeExt as _};
+use rm_node::internal::{HandoverExt as _, NodeExt as _, SavedCallers};
 use rm_node::{Client, Node};
 
 use super::event::ServeEvent;
@@ -84,11 +84,37 @@ pub(super) async fn collect_idle_credit(node: &Node, signals: &mut Signals) {
     }
 }
 
-/// Waits up to `within` for the agent's clients to release their locks. If some are still held,
-/// also waits for the agent's claims and their consequences, which a successor could not continue.
-pub(super) async fn recall_idle_loans(node: &Node, within: Duration, signals: &mut Signals) {
+/// How long a stopping agent waits for its clients to return their locks.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum RecallLimit {
+    /// The operator has set this time.
+    Explicit(Duration),
+    /// The agent waits at most this long, and only while locks keep arriving. It grants nothing
+    /// meanwhile, and a leader or a watcher never releases.
+    WhileLocksArrive(Duration),
+}
+
+impl RecallLimit {
+    async fn reached(self, node: &Node) {
+        match self {
+            Self::Explicit(within) => tokio::time::sleep(within.max(RECALL_MIN)).await,
+            Self::WhileLocksArrive(within) => {
+                let _elapsed = tokio::time::timeout(within, node.recall_stalled()).await;
+            }
+        }
+    }
+}
+
+/// Waits until `limit` for the agent's clients to release their locks. If some are still held, also
+/// waits for the agent's claims and their consequences, which a successor could not continue.
+pub(super) async fn recall_idle_loans(node: &Node, limit: RecallLimit, signals: &mut Signals) {
     let recalled = async {
-        let _ = tokio::time::timeout(within.max(RECALL_MIN), node.recall_idle_loans()).await;
+        tokio::select! {
+            biased;
+            () = node.recall_idle_loans() => {}
+            () = limit.reached(node) => {}
+        }
+
         let must_wait = || Driver::of(node.domain()).is_recovering() && node.totals().loans > 0;
         if !must_wait() {
             return;
@@ -111,7 +137,7 @@ pub(super) async fn recall_idle_loans(node: &Node, within: Duration, signals: &m
 /// returns the event to print.
 pub(super) async fn leave_to_successor(
     node: &Node,
-    proxy: Option<(&Client, Vec<u8>)>,
+    proxy: Option<(&Client, SavedCallers)>,
 ) -> Option<ServeEvent> {
     let loans = node.totals().loans;
     if loans == 0 && proxy.is_none() {

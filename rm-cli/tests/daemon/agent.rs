@@ -196,6 +196,20 @@ mod timed {
     }
 
     #[test]
+    fn stopping_agent_does_not_wait_for_a_leader() {
+        let server = Daemon::start();
+        let mut agent = Agent::of(&server);
+        let leader = Running::start(agent.rmctl(&["hold", "--standby", "x"]));
+        leader.lines.find("held").expect("granted");
+
+        let started = Instant::now();
+        send(&agent.child, Signal::TERM);
+        assert!(agent.child.wait().expect("wait succeeds").success());
+        let default_drain_timeout = Duration::from_secs(5);
+        assert!(started.elapsed() < default_drain_timeout);
+    }
+
+    #[test]
     fn a_job_keeps_its_lock_when_the_agent_restarts() {
         let server = Daemon::start_with_lease("4s");
         let (mut agent, mut job) = stop_under_job(&server, "4s");

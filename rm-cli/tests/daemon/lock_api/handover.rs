@@ -109,6 +109,31 @@ fn waiting_requests_keep_their_order() {
 }
 
 #[test]
+fn standby_keeps_its_mark() {
+    let (server, mut api, dir) = start(&QUICK);
+    let mut leader = server.hold(&["a"], "cat");
+    let (standby, body) = (new_hold(), json!({"name": "a", "standby": true}));
+    let until_listed = || {
+        server.until_object(&["--json", "why", "a"], |why| {
+            why["standbys"][0].is_object() && why["waiting"] == 0
+        })
+    };
+    assert_eq!(api.put(&standby, &body).1["state"], "waiting");
+    until_listed();
+
+    api.terminate();
+    let api = Api::start(&server, &dir, &[]);
+    let repeated = api.put(&standby, &body);
+    assert_eq!(repeated.1["state"], "waiting");
+    until_listed();
+
+    leader.close_stdin();
+    assert!(fence(&api.await_decision(&standby, repeated).1) > 0);
+    let semaphore = json!({"name": "b", "capacity": 2, "standby": true});
+    assert_eq!(api.put(&new_hold(), &semaphore).0, 400);
+}
+
+#[test]
 fn request_that_has_some_of_its_locks_keeps_waiting() {
     let (server, mut api, dir) = start(&QUICK);
     let mut holder = server.hold(&["b"], "cat");

@@ -11,6 +11,7 @@ pub use self::client::ClientExt;
 pub use crate::client::builder::ClientBuilderExt;
 pub use crate::client::model::client_in_model;
 pub use crate::context::promises::Promise;
+pub use crate::data_dir::relay_restart::SavedCallers;
 pub use crate::node::builder::NodeBuilderExt;
 pub use crate::node::ext::NodeExt;
 pub use crate::node::proxy::ProxyExt;

@@ -18,7 +18,12 @@ impl Node {
     /// notified. Returns `true` if no loan remains. Cancel safe.
     pub(crate) async fn collect_idle_credit(&self) -> bool {
         self.send_idle_recalls().await;
+        self.wait_while_loans_return().await
+    }
 
+    /// Waits until no loan remains, or none has been returned for a moment. Returns `true` in the
+    /// first case. Cancel safe.
+    pub(super) async fn wait_while_loans_return(&self) -> bool {
         let (mut fewest, mut progress_at) = (self.totals().loans, Instant::now());
         while fewest > 0 && progress_at.elapsed() < PROGRESS_TIMEOUT {
             self.context.executor.pause(POLL_INTERVAL).await;

@@ -35,7 +35,7 @@ use rm_core::modes::DeclaredType;
 use rm_core::time::Time;
 use rm_node::clock::BootClock;
 use rm_node::internal::any_lock::declare_tables;
-use rm_node::internal::{HTTP_CALLERS, ProxyExt as _, SocketFile, place, task};
+use rm_node::internal::{HTTP_CALLERS, ProxyExt as _, SavedCallers, SocketFile, place, task};
 use rm_node::{Address, Client, ClientBuilder, Node};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener, UnixSocket};
@@ -156,7 +156,7 @@ impl LockServer {
 
     /// Stops the API if a caller holds a lock or waits for one. Returns the proxy and its callers,
     /// which must then be handed over.
-    pub(crate) fn suspend_if_used(&self) -> Option<(&'static Client, Vec<u8>)> {
+    pub(crate) fn suspend_if_used(&self) -> Option<(&'static Client, SavedCallers)> {
         let is_used = !self.api.holds.table().live.is_empty();
         is_used.then(|| (&self.api.proxy, self.api.suspend()))
     }
@@ -212,7 +212,8 @@ impl LockListener {
         let builder = Client::builder().name(format!("{name}{HTTP_CALLERS}"));
         let types = declared.iter().copied();
         let builder = types.fold(builder, ClientBuilder::register);
-        let restore = |proxy: &Client, saved: &[u8]| handover::restore(proxy, &declared, saved);
+        let restore =
+            |proxy: &Client, saved: &SavedCallers| handover::restore(proxy, &declared, saved);
         let (proxy, restored) = node.proxy(builder, restore).await?;
 
         let holds_max = HOLDS_MAX.min(crate::rmd::file_limit::current() / 4) as usize;

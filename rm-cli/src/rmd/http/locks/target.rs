@@ -83,6 +83,11 @@ impl HoldTarget {
                 ));
             }
         };
+        if body.standby && part.spec().is_none() {
+            let error = "only a request for read-write locks can be a standby";
+            return Err(invalid(error, "omit `standby`"));
+        }
+
         Ok(Self {
             parts: vec![part],
             listed: None,
@@ -115,9 +120,13 @@ impl HoldTarget {
         self.parts[0].mode.type_id()
     }
 
-    /// Returns the distinct locks of the field `locks`, if the request has that field.
-    pub(super) fn listed_locks(&self) -> Option<Vec<LockSpec>> {
-        self.listed.as_ref()?;
+    /// Returns `true` if the request has the field `locks`.
+    pub(super) const fn is_list(&self) -> bool {
+        self.listed.is_some()
+    }
+
+    /// Returns the distinct locks, if they are read-write locks.
+    pub(super) fn read_write_locks(&self) -> Option<Vec<LockSpec>> {
         self.parts.iter().map(TargetPart::spec).collect()
     }
 
