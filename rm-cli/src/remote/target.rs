@@ -10,6 +10,8 @@ use rm_node::error::InspectError;
 use rm_node::internal::NodeExt as _;
 use rm_node::internal::OperatorExt as _;
 #[cfg(feature = "http")]
+use rm_node::internal::task::TaskSet;
+#[cfg(feature = "http")]
 use rm_node::node::Node;
 
 use super::pages::Inspector;
@@ -51,6 +53,35 @@ impl QueryTarget {
                 Ok(redact_for_http(node, answer))
             }
         }
+    }
+
+    /// Sends `queries` concurrently. An answer is missing if its query has failed.
+    pub(crate) async fn ask_together(&mut self, queries: Vec<Query>) -> Vec<Option<Answer>> {
+        let mut answers = vec![None; queries.len()];
+        match self {
+            Self::Operators(operator) => {
+                let received = operator.ask_together(queries).await.unwrap_or_default();
+                for (index, answer) in received.into_iter().enumerate() {
+                    answers[index] = Some(root_path::rename_modes(answer));
+                }
+            }
+            #[cfg(feature = "http")]
+            Self::Own(node) | Self::Member(node, _) => {
+                let node = node.clone();
+                let ask = |(index, query)| {
+                    let mut target = match self {
+                        Self::Member(_, member) => Self::Member(node.clone(), *member),
+                        Self::Own(_) | Self::Operators(_) => Self::Own(node.clone()),
+                    };
+                    async move { (index, target.ask(query).await.ok()) }
+                };
+                let tasks = TaskSet::from_iter(queries.into_iter().enumerate().map(ask));
+                for (index, answer) in tasks.join_all().await {
+                    answers[index] = answer;
+                }
+            }
+        }
+        answers
     }
 
     /// Returns the operator connection, if the server is reached over one.

@@ -104,18 +104,13 @@ impl ContendedLine {
 
     /// Adds the holders and the whole queue, except its standbys.
     fn complete(&mut self, graph: &Graph) {
-        let standbys = graph.waits.iter().filter(|wait| wait.is_standby).count();
-        let count = graph.queue.count.saturating_sub(standbys as u64);
+        let count = graph.queue.count;
         if count >= self.waiting || graph.omitted == 0 {
             self.waiting = count;
             self.waiting_precision = graph.queue.precision;
         }
 
-        let ages = graph
-            .waits
-            .iter()
-            .filter(|wait| !wait.is_standby)
-            .map(|wait| millis(wait.age));
+        let ages = graph.waits.iter().map(|wait| millis(wait.age));
         self.waited_ms = ages.fold(self.waited_ms, u64::max);
 
         let first = graph.holders_by_relevance().first().copied();

@@ -1,9 +1,11 @@
 //! JSON and text forms of server state. Commands print them, and the HTTP interface serves them.
 
 pub(crate) mod contended;
+pub(crate) mod group;
 pub(crate) mod long_wait;
 pub(crate) mod members;
 pub(crate) mod resource;
+pub(crate) mod rows;
 pub(crate) mod status;
 pub(crate) mod usage;
 pub(crate) mod why;

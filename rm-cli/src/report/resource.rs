@@ -17,7 +17,7 @@ pub(crate) struct SummaryLine {
     name: String,
     /// The exact name, as hexadecimal bytes.
     name_hex: String,
-    /// The resource type, such as `rw-lock`. Empty if no resource has this name.
+    /// The resource type, such as `rw-lock`, or `group` for all locks of a group.
     r#type: String,
     /// The number of holders in the server's own process.
     holds: u32,
@@ -82,6 +82,8 @@ pub(crate) struct EntryLine {
     /// The remaining lease time of a disconnected node, in milliseconds. Null if the node is
     /// connected.
     lease_left_ms: Option<u64>,
+    /// Whether this is a request that waits as a standby.
+    standby: bool,
 }
 
 /// Describes the holders, caching nodes and waiters of a resource with entries, one per line.
@@ -135,6 +137,7 @@ fn describe_entry(type_id: TypeId, entry: &Entry) -> String {
             let silence = describe_silence(entry.lease_left.is_none());
             format!("{node} may hold it but {silence}")
         }
+        EntryKind::Waits if entry.is_standby => format!("{node} is a standby, for {age}"),
         EntryKind::Waits => format!("{node} {}, for {age}", usage.waits()),
     };
     if entry.guards > 1 {
@@ -202,6 +205,7 @@ impl From<&Entry> for EntryLine {
             fence_text: entry.fence.map(|fence| fence.to_string()),
             guards: (entry.guards > 0).then_some(entry.guards),
             lease_left_ms: entry.lease_left.map(millis),
+            standby: entry.kind == EntryKind::Waits && entry.is_standby,
         }
     }
 }

@@ -11,8 +11,10 @@ use crate::args::LsArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output, escape_text, readable};
 use crate::remote::merge::Merge;
+use crate::remote::pages::Inspector;
 use crate::remote::servers::{Scope, Servers};
 use crate::report::resource::SummaryLine;
+use crate::report::rows::Rows;
 
 /// The column headers of `ls`.
 const HEADER: [&str; 5] = [
@@ -48,7 +50,8 @@ pub(crate) async fn run(
 async fn list(servers: &mut Servers, prefix: &[u8], output: Output) -> Result<Exit, Failure> {
     let doubts = servers.doubts(Scope::Any).await?;
     let mut merge = Merge::new(servers.each().map(|server| &mut server.asked), prefix);
-    let mut page = merge.next().await?;
+    let mut converter = Rows::new(prefix);
+    let mut page = next_rows(&mut merge, &mut converter).await?;
     let is_empty = page.is_empty();
 
     let mut table = vec![HEADER.map(String::from).to_vec()];
@@ -64,7 +67,8 @@ async fn list(servers: &mut Servers, prefix: &[u8], output: Output) -> Result<Ex
             // The widest earlier rows and the buffered rows are formatted too, but not printed.
             // The columns therefore never shrink, and rarely widen mid-listing.
             let printed = table.len();
-            table.extend(widest.into_iter().chain(rows(merge.ahead())));
+            let ahead = merge.ahead().filter(|summary| !converter.hides(summary));
+            table.extend(widest.into_iter().chain(rows(ahead)));
             let text = output::table(&table);
             output::line(&Vec::from_iter(text.lines().take(printed)).join("\n"))?;
 
@@ -72,7 +76,7 @@ async fn list(servers: &mut Servers, prefix: &[u8], output: Output) -> Result<Ex
             widest = (0..HEADER.len()).filter_map(widest_in).cloned().collect();
             table.clear();
         }
-        page = merge.next().await?;
+        page = next_rows(&mut merge, &mut converter).await?;
     }
 
     let doubts = servers.doubts_since(doubts, Scope::Any).await;
@@ -84,6 +88,24 @@ async fn list(servers: &mut Servers, prefix: &[u8], output: Output) -> Result<Ex
         return Err(Failure::unavailable(error).hint("run the command again"));
     }
     Ok(Exit::OK)
+}
+
+/// Returns the next rows, or no row at the end of the list.
+async fn next_rows(
+    merge: &mut Merge<'_, impl Inspector>,
+    converter: &mut Rows,
+) -> Result<Vec<Summary>, Failure> {
+    loop {
+        let resources = merge.next().await?;
+        if resources.is_empty() {
+            return Ok(Vec::from_iter(converter.finish().map(|row| row.summary)));
+        }
+
+        let rows = converter.extend(resources);
+        if !rows.is_empty() {
+            return Ok(rows.into_iter().map(|row| row.summary).collect());
+        }
+    }
 }
 
 /// Prints and returns all doubts about a list. `unmatched` is the list's prefix if it is empty.

@@ -37,7 +37,7 @@ pub(crate) struct WatchLine<'a> {
     state: &'static str,
     /// The holders, and the nodes whose credit blocks a request.
     holders: &'a [WatchedNode],
-    /// The waiting requests.
+    /// The waiting requests, except the standbys.
     waits: &'a [WatchedNode],
 }
 

@@ -2,19 +2,25 @@
 //!
 //! The command queries the servers and, through them, the holders' nodes. The result therefore
 //! combines states from slightly different times. If no request is waiting, the command shows the
-//! holders.
+//! holders. For a group, it shows the members and their shards.
+
+use std::time::Duration;
 
 use crate::args::WhyArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::remote::servers::Servers;
 use crate::remote::similar_names::notice_similar;
+use crate::report::group::GroupLine;
 use crate::report::why::explanation::Explanation;
 use crate::report::why::graph::{Graph, GraphWait};
 use crate::report::why::layout::Section;
 use crate::report::why::subject::Subject;
 use crate::report::why::survey::Survey;
 use crate::report::why::{WhyLine, layout, notice_other_types};
+
+/// Time after which no further shard of a group is checked.
+const GROUP_SURVEY_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(
     endpoints: &[String],
@@ -29,7 +35,9 @@ pub(crate) async fn run(
 
 async fn explain(servers: &mut Servers, args: &WhyArgs, output: Output) -> Result<Exit, Failure> {
     let survey = Survey::of(servers, &Subject::named(&args.name, None)).await?;
-    if !survey.is_reported() {
+    let mut group = GroupLine::of(servers, &args.name, &|_| true, GROUP_SURVEY_TIME).await?;
+    let is_lock = survey.is_reported();
+    if !is_lock && group.is_none() {
         notice_similar(servers, &args.name, output).await;
     }
     notice_other_types(&args.name, &survey, None, output);
@@ -53,7 +61,13 @@ async fn explain(servers: &mut Servers, args: &WhyArgs, output: Output) -> Resul
     let texts = layout::describe(&Vec::from_iter(sections));
 
     for (explanation, text) in explanations.iter().zip(texts) {
-        let line = WhyLine::new(explanation, whose(&explanation.graph, wanted));
+        let mut line = WhyLine::new(explanation, whose(&explanation.graph, wanted));
+        line.group = group.take();
+        let text = match &line.group {
+            Some(group) if is_lock => format!("{}\n\n{text}", group.describe(&args.name)),
+            Some(group) => group.describe(&args.name),
+            None => text,
+        };
         output.print(&line, || text)?;
     }
     Ok(Exit::OK)

@@ -18,6 +18,19 @@ async fn permits_are_shared_with_a_rust_client() {
 }
 
 #[test]
+fn units_count_against_the_limit() {
+    let daemon = Daemon::start();
+    let _job = daemon.hold(&["--permits=5", "--units=3", "x"], "read line");
+    let take = |units| daemon.run(&["lock", "-n", "--permits=5", units, "x", "--", "true"]);
+    assert_eq!(code(&take("--units=2")), Some(0));
+    assert_eq!(code(&take("--units=3")), Some(1));
+    assert_eq!(code(&take("--units=6")), Some(64));
+
+    let why = stdout(&daemon.run(&["why", "x"]));
+    assert!(why.contains("3 of 5 permits in use"), "{why}");
+}
+
+#[test]
 fn refusal_names_both_limits() {
     let daemon = Daemon::start();
     let _job = daemon.hold(&["--permits=2", "x"], "read line");

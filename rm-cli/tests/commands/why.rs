@@ -340,3 +340,30 @@ fn relays_with_the_same_name_keep_their_own_clients() {
     let depths: Vec<_> = tree.iter().map(|row| count(&row["above"])).collect();
     assert_eq!(depths, [0, 1, 2, 1, 2], "{tree:?}");
 }
+
+#[test]
+fn advice_revokes_only_the_path_that_blocks_an_ancestor() {
+    let daemon = Daemon::start();
+    let _ann = daemon.hold(&["--type=path", "users/ann"], "read line");
+    let _bob = daemon.hold(&["--type=path", "-s", "users/bob"], "read line");
+    let _reader = asks(&daemon, &["--type=path", "-s", "users"]);
+
+    let command = "revoke the path: rmctl release --force --type path --reason TEXT users/ann";
+    let why = daemon.until_output(&["why", "users"], |why| stdout(why).contains(command));
+    assert_eq!(stdout(&why).matches("rmctl release").count(), 1);
+}
+
+#[test]
+fn waiting_time_survives_a_restart_of_the_server() {
+    let mut daemon = Daemon::start();
+    let _holder = daemon.hold(&["x"], "read line");
+    let _waiter = asks(&daemon, &["x"]);
+    let waited = |why: &Value| why["waits"][0]["waited_ms"].as_u64();
+    let why = ["--json", "why", "x"];
+    let before = waited(&daemon.until_object(&why, |why| waited(why) > Some(2_000)));
+
+    let address = daemon.address.clone();
+    daemon.kill_and_start_again_with(&["--listen", &address]);
+    let is_complete = |why: &Value| waited(why).is_some() && why["holders"][0]["kind"] == "holds";
+    assert!(waited(&daemon.until_object(&why, is_complete)) >= before);
+}

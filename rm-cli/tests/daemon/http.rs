@@ -51,7 +51,7 @@ fn status_matches_rmctl_status_plus_members() {
     let status = get(&page, "/status").json();
     let printed = objects(&daemon.run(&["status", "--json"])).remove(0);
     let members = objects(&daemon.run(&["members", "--json"])).remove(0);
-    let more = ["cluster", "ready", "reasons"].map(String::from);
+    let more = ["cluster", "lost_members", "ready", "reasons"].map(String::from);
     let expected: BTreeSet<_> = keys(&printed).into_iter().chain(more).collect();
     assert_eq!(keys(&status), expected);
     assert_eq!(keys(&status["cluster"]), keys(&members));

@@ -1,13 +1,14 @@
-//! Tests of how metrics, the page and `rmctl` show the waiting requests of roles and groups.
+//! Tests of how metrics, the page and `rmctl` show standbys, leaders and groups.
 
 use std::time::{Duration, Instant};
 
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::http::{self, get};
 use rm_test_support::cli::{Daemon, objects};
-use rm_test_support::net::{Replica, connect, elect, until_balanced};
+use rm_test_support::net::{Replica, connect, elect, until, until_balanced};
 use rm_test_support::process::{Running, stdout};
 use rm_test_support::wait::wait_until;
+use rustix::process::Signal;
 
 /// Waits until `rmctl show` lists a request with `label` among the waiters of `name`.
 fn until_waiting(daemon: &Daemon, name: &str, label: &str) {
@@ -102,4 +103,118 @@ async fn why_shows_the_owner_of_a_role_and_of_a_shard() {
             stdout(why).contains("10.0.0.7:80") && stdout(why).contains("web-1")
         });
     }
+}
+
+#[test]
+fn why_names_standbys_and_suggests_nothing_against_their_leader() {
+    let daemon = Daemon::start();
+    let _leader = daemon.hold(&["--standby", "--label=leader", "x"], "read line");
+    let wait = |label: &str, flags: &[&str]| {
+        let args = [&["lock", "--label", label], flags, &["x", "--", "true"]].concat();
+        let waiter = Running::start(daemon.rmctl(&args));
+        until_waiting(&daemon, "x", label);
+        waiter
+    };
+    let why = || stdout(&daemon.run(&["why", "x"]));
+
+    let standby = wait("second", &["--standby"]);
+    let text = why();
+    assert!(text.starts_with("x (rw-lock): no waiters"), "{text}");
+    assert!(
+        text.contains("standbys, oldest first:\n1. second on"),
+        "{text}"
+    );
+    assert!(
+        !text.contains("suggestions") && !text.contains("release"),
+        "{text}"
+    );
+
+    let _plain = wait("plain", &[]);
+    assert!(why().starts_with("x (rw-lock): 1 request waiting"));
+
+    // The holder's own mark identifies a leader that has no standby.
+    standby.signal(Signal::TERM);
+    let text = stdout(&daemon.until_output(&["why", "x"], |why| {
+        !stdout(why).contains("second") && stdout(why).contains("is a leader")
+    }));
+    assert!(
+        !text.contains("stop it") && !text.contains("--force"),
+        "{text}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn why_shows_the_members_of_a_group_and_their_shards() {
+    let daemon = Daemon::start();
+    let (first, second) = (
+        connect(&daemon.address, "web-1").await,
+        connect(&daemon.address, "web-2").await,
+    );
+    let mut leaving = first.group("g").join("a:80", 30);
+    let flushing = leaving.next().await.unwrap().unwrap();
+    drop(leaving);
+    let staying = Replica::join(&second.group("g"), "b:80", 30);
+    until("the other shards move", || staying.shards().len() == 29).await;
+
+    let index = flushing.index();
+    let expected = [
+        "g (group): 1 member, 30 shards\nb:80 on web-2 owns 29 shards (".to_owned(),
+        format!("a:80 on web-1 has left, and still owns shard {index}"),
+    ];
+    daemon.until_output(&["why", "g"], |why| {
+        expected.iter().all(|text| stdout(why).contains(text))
+    });
+    let group = &objects(&daemon.run(&["--json", "why", "g"]))[0]["group"];
+    assert_eq!(group["unowned"], serde_json::json!([]), "{group}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn why_tells_a_missing_owner_from_an_unknown_one() {
+    let daemon = Daemon::start();
+    let client = connect(&daemon.address, "web-1").await;
+    let _seat = client.rw_lock("g/@seat/0").write_owned().await.unwrap();
+    let _bell = client
+        .rw_lock("g/@seat/0/@bell")
+        .write_owned()
+        .label("1 2 a")
+        .await
+        .unwrap();
+    let frozen = Running::start(daemon.rmctl(&["hold", "g/@shard/1"]));
+    frozen.lines.find("held").expect("granted");
+    frozen.signal(Signal::STOP);
+
+    let expected = "no owner: shard 0\nunknown owner: shard 1";
+    daemon.until_output(&["why", "g"], |why| stdout(why).contains(expected));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn lists_have_one_row_for_a_group() {
+    let (daemon, page) = http::daemon(&[]);
+    let client = connect(&daemon.address, "web-1").await;
+    let _term = elect(&client, "x", "a").await;
+    let _package = client.rw_lock("npm/@scope/x").write_owned().await.unwrap();
+    let replica = Replica::join(&client.group("g"), "a", 600);
+    until_balanced(&[&replica], 600).await;
+
+    let names =
+        |rows: &[serde_json::Value]| Vec::from_iter(rows.iter().map(|row| row["name"].clone()));
+    let listed = objects(&daemon.run(&["--json", "ls"]));
+    assert_eq!(names(&listed), ["g", "npm/@scope/x", "x"]);
+    assert_eq!(listed[0]["type"], "group");
+    assert_eq!(
+        objects(&daemon.run(&["--json", "ls", "g/@shard/"])).len(),
+        600
+    );
+
+    let first = get(&page, "/resources?limit=1").json();
+    assert_eq!(names(first["resources"].as_array().unwrap()), ["g"]);
+    let rest = get(
+        &page,
+        &format!("/resources?after={}", first["next"].as_str().unwrap()),
+    )
+    .json();
+    assert_eq!(
+        names(rest["resources"].as_array().unwrap()),
+        ["npm/@scope/x", "x"]
+    );
 }

@@ -1,16 +1,24 @@
 //! The state of one resource, together with what its holders are waiting for.
 
+use std::time::{Duration, Instant};
+
 use rm_core::id::ResourceKey;
+use rm_core::inspect::{Entry, EntryKind, ResourceView};
 use rm_core::resource::ResourceType as _;
 use rm_node::internal::relays;
-use rm_types::SemaphoreType;
+use rm_types::{PathType, SemaphoreType};
 
-use super::graph::{Graph, GraphHolder, Possession};
+use super::graph::{Graph, GraphHolder, INTENTIONS, Possession};
 use super::paths::{Path, follow};
 use super::subject::Subject;
 use super::survey::{Survey, Surveyed, Verdict};
 use crate::io::exit::Failure;
+use crate::remote::pages::Pages;
 use crate::remote::servers::Servers;
+use crate::remote::servers::many::Shown;
+
+/// Time after which no further path is searched for a blocker.
+const PATH_SEARCH_TIME: Duration = Duration::from_millis(500);
 
 /// Everything that `why` reports about one resource.
 #[derive(Debug)]
@@ -22,6 +30,8 @@ pub(crate) struct Explanation {
     pub(super) unasked_relay: Option<String>,
     /// The semaphore that this one waits for, which has the same name and another limit.
     pub(crate) other_limit: Option<ResourceKey>,
+    /// The paths below this one whose holders block a request for it.
+    pub(crate) blocking_paths: Vec<ResourceKey>,
 }
 
 impl Explanation {
@@ -49,6 +59,7 @@ impl Explanation {
         Ok(Self {
             unasked_relay: unasked.map(String::from),
             other_limit: find_other_limit(servers, &graph).await,
+            blocking_paths: find_blocking_paths(servers, &graph).await,
             graph,
             verdict,
             paths,
@@ -75,10 +86,60 @@ async fn find_other_limit(servers: &mut Servers, graph: &Graph) -> Option<Resour
     held.map(|resource| resource.graph.key).find(is_sibling)
 }
 
+/// Returns the paths for which the blockers of the path in `graph` hold it, if all of those blockers
+/// hold only an intention.
+async fn find_blocking_paths(servers: &mut Servers, graph: &Graph) -> Vec<ResourceKey> {
+    let blockers = graph.holders.iter().filter(|it| !it.wanted_by.is_empty());
+    let is_intention = |holder: &GraphHolder| INTENTIONS.contains(&&*holder.mode);
+    let has_only_intentions =
+        blockers.clone().next().is_some() && blockers.clone().all(is_intention);
+    if graph.type_id != PathType::ID || !has_only_intentions {
+        return Vec::new();
+    }
+
+    let deadline = Instant::now() + PATH_SEARCH_TIME;
+    let below = paths_below(servers, &graph.key).await;
+    let shown = servers.show_many(PathType::ID, &below, deadline).await;
+    let is_blocker = |hold: &Entry| {
+        blockers.clone().any(|blocker| {
+            let has_mode = blocker.mode.strip_prefix("Intent") == Some(&hold.mode);
+            has_mode && blocker.owner().is(hold.owner())
+        })
+    };
+    let views = shown.into_iter().filter_map(|shown| match shown {
+        Shown::View(view) => view,
+        Shown::Failed | Shown::Unasked => None,
+    });
+    let has_blocker = |view: &ResourceView| {
+        let mut holds = view.entries.iter().filter(|it| it.kind == EntryKind::Holds);
+        holds.any(is_blocker)
+    };
+    views.filter(has_blocker).map(|view| view.key).collect()
+}
+
+/// Returns the paths below `ancestor` that are on the first page of each server's list.
+async fn paths_below(servers: &mut Servers, ancestor: &ResourceKey) -> Vec<ResourceKey> {
+    let prefix = match ancestor.as_bytes() {
+        b"/" => Vec::new(),
+        path => [path, b"/"].concat(),
+    };
+
+    let mut paths = Vec::new();
+    for server in servers.each() {
+        let mut pages = Pages::from_type(PathType::ID, prefix.clone());
+        let page = pages.next(&mut server.asked).await.ok().flatten();
+        let listed = page.into_iter().flatten();
+        paths.extend(
+            listed
+                .filter(|it| it.type_id == PathType::ID)
+                .map(|it| it.key),
+        );
+    }
+    paths
+}
+
 #[cfg(test)]
 pub(super) mod tests {
-    use rm_core::inspect::ResourceView;
-
     use super::*;
 
     /// Explains a busy resource whose holders wait for nothing.
@@ -89,6 +150,7 @@ pub(super) mod tests {
             paths: Vec::new(),
             unasked_relay: None,
             other_limit: None,
+            blocking_paths: Vec::new(),
         }
     }
 }

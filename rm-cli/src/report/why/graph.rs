@@ -28,8 +28,10 @@ pub(crate) struct Graph {
     pub(crate) key: ResourceKey,
     /// The holders, and the nodes whose credit blocks a request.
     pub(crate) holders: Vec<GraphHolder>,
-    /// The waiting requests, oldest first.
+    /// The waiting requests except the standbys, oldest first.
     pub(crate) waits: Vec<GraphWait>,
+    /// The requests that are expected to wait indefinitely, oldest first. They have no edges.
+    pub(crate) standbys: Vec<GraphWait>,
     /// The length of the queue, including the requests that the server omitted.
     pub(crate) queue: QueueLength,
     /// The number of nodes that have the resource cached and block no request.
@@ -107,6 +109,8 @@ pub(crate) struct GraphHolder {
     pub(crate) wanted_by: Vec<usize>,
     /// The time since this holder was asked to release the resource.
     pub(crate) asked: Option<Duration>,
+    /// Whether the holder has waited as a standby, and is thus expected to keep the resource.
+    pub(crate) is_leader: bool,
 }
 
 /// A waiting request.
@@ -128,7 +132,7 @@ pub(crate) struct GraphWait {
     pub(crate) order: Order,
     /// Whether this is a conversion request from an existing holder.
     pub(crate) converts: bool,
-    pub(crate) is_standby: bool,
+    is_standby: bool,
     /// Indices of the nearest older requests that this request is queued behind.
     pub(crate) behind: Vec<usize>,
     /// Indices of the holders that this request waits for.
@@ -170,11 +174,32 @@ impl GraphHolder {
             lease_left: entry.lease_left,
             wanted_by,
             asked: None,
+            is_leader: entry.is_standby,
         }
     }
 }
 
 impl GraphWait {
+    /// Returns the request of `entry`, without edges.
+    fn of(position: usize, entry: &Entry) -> Option<Self> {
+        let order = entry.order?;
+        Some(Self {
+            entry: position,
+            node: entry.node.clone(),
+            boot: entry.boot(),
+            via: entry.via.clone(),
+            mode: entry.mode.clone(),
+            amount: entry.amount.clone(),
+            label: entry.label.clone(),
+            age: entry.age,
+            order,
+            converts: entry.converts || rm_dlm::manager::is_conversion(order, &entry.label),
+            is_standby: entry.is_standby,
+            behind: Vec::new(),
+            holders: Vec::new(),
+        })
+    }
+
     pub(crate) fn usage(&self, type_id: TypeId) -> Usage<'_> {
         Usage {
             type_id,
@@ -196,6 +221,14 @@ fn possession_of(view: &ResourceView, entry: &Entry) -> Option<Possession> {
 
 impl Graph {
     pub(crate) fn new(view: ResourceView) -> Self {
+        let mut graph = Self::with_all_requests(view);
+        if graph.waits.iter().any(|wait| wait.is_standby) {
+            graph.separate_standbys();
+        }
+        graph
+    }
+
+    fn with_all_requests(view: ResourceView) -> Self {
         let is_queued = |entry: &Entry| entry.kind == EntryKind::Waits && entry.order.is_some();
         let entries = view.entries.iter().enumerate();
         let mut waits: Vec<_> = entries.clone().filter(|(_, it)| is_queued(it)).collect();
@@ -239,21 +272,10 @@ impl Graph {
                 let wants = |holder: &(usize, &GraphHolder)| holder.1.wanted_by.contains(&index);
                 let blocking = holders.iter().enumerate().filter(wants);
                 Some(GraphWait {
-                    entry: position,
-                    node: entry.node.clone(),
-                    boot: entry.boot(),
-                    via: entry.via.clone(),
-                    mode: entry.mode.clone(),
-                    amount: entry.amount.clone(),
-                    label: entry.label.clone(),
-                    age: entry.age,
-                    order: entry.order?,
-                    converts: entry.converts
-                        || rm_dlm::manager::is_conversion(entry.order?, &entry.label),
-                    is_standby: entry.is_standby,
                     // Keep only older requests, so that a faulty report cannot create a cycle.
                     behind: behind.filter(|&older| older < index).collect(),
                     holders: blocking.map(|(holder, _)| holder).collect(),
+                    ..GraphWait::of(position, entry)?
                 })
             });
         let waits = waits.collect();
@@ -263,6 +285,7 @@ impl Graph {
             key: view.key,
             holders,
             waits,
+            standbys: Vec::new(),
             queue,
             caches,
             omitted: view.omitted,
@@ -270,6 +293,51 @@ impl Graph {
             fence: view.fence,
             is_revoked: view.entries.iter().any(|entry| entry.is_revoked),
         }
+    }
+
+    /// Removes the standbys from the queue. A request that is queued behind a standby gets the edges
+    /// of that standby.
+    fn separate_standbys(&mut self) {
+        // For each request, the edges by which a newer request replaces its edge to that request.
+        let mut replacements: Vec<(Vec<usize>, Vec<usize>)> = Vec::new();
+        for mut wait in std::mem::take(&mut self.waits) {
+            let (mut behind, mut holders) = (Vec::new(), std::mem::take(&mut wait.holders));
+            for older in std::mem::take(&mut wait.behind) {
+                behind.extend(&replacements[older].0);
+                holders.extend(&replacements[older].1);
+            }
+            behind.sort_unstable_by_key(|&older| std::cmp::Reverse(older));
+            behind.dedup();
+            holders.sort_unstable();
+            holders.dedup();
+
+            if wait.is_standby {
+                replacements.push((behind, holders));
+                self.standbys.push(wait);
+            } else {
+                replacements.push((vec![self.waits.len()], Vec::new()));
+                self.waits.push(GraphWait {
+                    behind,
+                    holders,
+                    ..wait
+                });
+            }
+        }
+        self.queue.count -= self.standbys.len() as u64;
+
+        for (index, holder) in self.holders.iter_mut().enumerate() {
+            let waits = self.waits.iter().enumerate();
+            let wanting = waits.filter(|(_, wait)| wait.holders.contains(&index));
+            let longest_wait = wanting.clone().map(|(_, wait)| wait.age).max();
+            holder.asked = holder.asked.min(longest_wait);
+            holder.wanted_by = wanting.map(|(place, _)| place).collect();
+        }
+    }
+
+    /// Returns `true` if `holder` is a responsive leader, which is not expected to release the lock.
+    pub(crate) fn is_healthy_leader(&self, holder: &GraphHolder) -> bool {
+        let is_responsive = holder.has == Possession::Held && holder.lease_left.is_none();
+        is_responsive && (holder.is_leader || !self.standbys.is_empty())
     }
 
     /// Returns an empty graph for a name that no server reported.

@@ -5,6 +5,7 @@
 
 use unicode_width::UnicodeWidthStr as _;
 
+use super::advice::advice;
 use super::explanation::Explanation;
 use super::graph::{Graph, GraphHolder, Possession, Precision, QueueLength};
 use super::paths::Path;
@@ -120,12 +121,13 @@ fn lay_out(explanation: &Explanation, traced: Option<usize>, lengths: Lengths) -
     let doubts = graph.doubts.iter().take(lengths.holders);
     lines.extend(doubts.map(|doubt| describe_doubt(doubt)));
 
+    lines.extend(standby_lines(graph, lengths.waits));
     lines.extend(queue_lines(graph, lengths.waits));
     if let (Some(traced), None) = (traced, &explanation.other_limit) {
         lines.extend([String::new(), render::describe_chain(graph, traced)]);
     }
 
-    let advice = render::advice(explanation, NAMED_MAX.min(lengths.holders));
+    let advice = advice(explanation, NAMED_MAX.min(lengths.holders));
     if !advice.is_empty() {
         lines.extend([String::new(), "suggestions:".into()]);
         lines.extend(advice.iter().map(|line| format!("- {line}")));
@@ -163,7 +165,9 @@ fn headline(explanation: &Explanation) -> String {
         (_, 1) => format!("{no_waiters}, {no_holders}; one node has it cached"),
         (_, caches) => format!("{no_waiters}, {no_holders}; {caches} nodes have it cached"),
     };
-    format!("{name} ({}): {state}", escape_text(&graph.type_name))
+    let permits = render::describe_permits(graph).map(|permits| format!("; {permits}"));
+    let kind = escape_text(&graph.type_name);
+    format!("{name} ({kind}): {state}{}", permits.unwrap_or_default())
 }
 
 /// Describes a holder in one line, or in two if that line would wrap.
@@ -189,6 +193,22 @@ fn path_lines(path: &Path) -> Vec<String> {
             (_, None) => format!("{}└─ ", " ".repeat(depth)),
         };
         lines.push(prefix + &render::describe_link(link));
+    }
+    lines
+}
+
+/// Lists at most `shown` standbys, and counts the others.
+fn standby_lines(graph: &Graph, shown: usize) -> Vec<String> {
+    if graph.standbys.is_empty() {
+        return Vec::new();
+    }
+
+    let mut lines = vec![String::new(), "standbys, oldest first:".into()];
+    for (place, standby) in (1..).zip(graph.standbys.iter().take(shown)) {
+        lines.push(format!("{place}. {}", render::describe_standby(standby)));
+    }
+    if let more @ 1.. = graph.standbys.len().saturating_sub(shown) {
+        lines.push(format!("and {more} more"));
     }
     lines
 }

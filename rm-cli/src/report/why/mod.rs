@@ -4,9 +4,11 @@ use rm_core::id::{ResourceKey, TypeId};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::group::GroupLine;
 use super::incarnation;
 use crate::io::output::{Output, escape_text, hex, join, millis, readable};
 
+mod advice;
 pub(crate) mod explanation;
 pub(crate) mod graph;
 pub(crate) mod layout;
@@ -37,8 +39,10 @@ pub(crate) struct WhyLine {
     fence_text: String,
     /// The holders, and the nodes whose credit blocks a request.
     holders: Vec<HolderLine>,
-    /// The waiting requests, oldest first.
+    /// The waiting requests except the standbys, oldest first.
     waits: Vec<WaitLine>,
+    /// The standbys, oldest first.
+    standbys: Vec<WaitLine>,
     /// The number of waiting requests, including those that `waits` omits.
     waiting: u64,
     /// How `waiting` relates to the true number.
@@ -56,6 +60,8 @@ pub(crate) struct WhyLine {
     paths: Vec<PathLine>,
     /// Human-readable suggestions for resolving the wait.
     advice: Vec<String>,
+    /// The group that has this name. Null if there is none, and after the first line.
+    pub(crate) group: Option<GroupLine>,
 }
 
 #[derive(JsonSchema, Serialize)]
@@ -199,6 +205,7 @@ impl WhyLine {
             fence_text: graph.fence.to_string(),
             holders: graph.holders.iter().map(HolderLine::from).collect(),
             waits: graph.waits.iter().map(WaitLine::from).collect(),
+            standbys: graph.standbys.iter().map(WaitLine::from).collect(),
             waiting: graph.queue.count,
             waiting_precision: graph.queue.precision,
             caches: graph.caches,
@@ -206,7 +213,8 @@ impl WhyLine {
             doubts: graph.doubts.clone(),
             chain: from.map_or_else(Vec::new, |from| graph.chain(from)),
             paths: paths.iter().map(PathLine::from).collect(),
-            advice: render::advice(explanation, render::NAMED_MAX),
+            advice: advice::advice(explanation, render::NAMED_MAX),
+            group: None,
         }
     }
 }

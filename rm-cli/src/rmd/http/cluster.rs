@@ -7,11 +7,14 @@
 //! rules accordingly.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::StatusCode;
 use rm_core::access::Target;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, NodeState, Query, Summary, TOP_MAX};
+use rm_core::resource::ResourceType as _;
+use rm_rwlock::RwLockType;
 use serde::Serialize;
 
 use super::HttpState;
@@ -27,6 +30,7 @@ use crate::remote::contact::without_creditors_view;
 use crate::remote::keys::{ResourceId, path_spelling};
 use crate::remote::servers::{Scope, Servers};
 use crate::report::contended::Contention;
+use crate::report::group::GroupLine;
 use crate::report::long_wait::TopWaitLine;
 use crate::report::resource::ShowLine;
 use crate::report::why::explanation::Explanation;
@@ -37,6 +41,9 @@ use crate::report::why::{WhyLine, render};
 
 /// Default number of waiting requests in a response.
 const WAITS: u32 = 50;
+
+/// Time after which no further shard of a group is checked. The page waits twice as long.
+const GROUP_SURVEY_TIME: Duration = Duration::from_secs(3);
 
 /// The response of `/waits`.
 #[derive(Serialize)]
@@ -86,12 +93,28 @@ struct WhyAnswer {
     holder_texts: Vec<Description>,
     /// The description of each entry of `waits`.
     wait_texts: Vec<Description>,
+    /// The description of each entry of `standbys`.
+    standby_texts: Vec<String>,
+    /// The number of permits that are in use, for a semaphore whose holders are known.
+    permits_text: Option<String>,
+    /// A sentence that names both limits, for a semaphore that waits for another limit.
+    other_limit_text: Option<String>,
+    /// The description of `group`.
+    group_texts: Option<GroupTexts>,
     /// One sentence for each entry of `paths`.
     path_texts: Vec<String>,
     /// The resources that block the lock or its holders, which are worth inspecting next.
     next: Vec<Next>,
     /// The members that did not respond.
     silent: Vec<String>,
+}
+
+/// The sentences about a group.
+#[derive(Serialize)]
+struct GroupTexts {
+    summary: String,
+    members: Vec<String>,
+    problems: Vec<String>,
 }
 
 /// The two parts of a sentence about a holder or a request.
@@ -286,7 +309,16 @@ pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> Handled 
             waits.all(|wait| visibility.shows(wait.type_id, &wait.key))
         });
         (explanation.other_limit).take_if(|key| !visibility.shows(type_id, key));
-        Ok(WhyAnswer::new(&explanation, &others, all.silent))
+        (explanation.blocking_paths).retain(|key| visibility.shows(type_id, key));
+
+        let is_visible = |key: &ResourceKey| visibility.shows(type_id, key);
+        let group = match type_id {
+            RwLockType::ID => {
+                GroupLine::of(&mut all.servers, &key, &is_visible, GROUP_SURVEY_TIME).await?
+            }
+            _ => None,
+        };
+        Ok(WhyAnswer::new(&explanation, &others, group, all.silent))
     });
     Ok(HttpReply::found(&told.await?))
 }
@@ -315,7 +347,12 @@ fn split(mut survey: Survey, subject: &Subject) -> (Surveyed, Vec<Graph>) {
 }
 
 impl WhyAnswer {
-    fn new(explanation: &Explanation, others: &[Graph], silent: Vec<String>) -> Self {
+    fn new(
+        explanation: &Explanation,
+        others: &[Graph],
+        group: Option<GroupLine>,
+        silent: Vec<String>,
+    ) -> Self {
         let Explanation { graph, paths, .. } = explanation;
         let youngest = graph.waits.len().checked_sub(1);
 
@@ -341,12 +378,28 @@ impl WhyAnswer {
         });
 
         let chain = youngest.map(|youngest| render::describe_chain(graph, youngest));
+        let group_texts = group.as_ref().map(|group| GroupTexts {
+            summary: group.summary(),
+            members: group.member_texts(),
+            problems: group.problems(),
+        });
+        let mut why = WhyLine::new(explanation, youngest);
+        why.group = group;
+
         Self {
-            why: WhyLine::new(explanation, youngest),
+            why,
             type_id: graph.type_id.0,
             chain_text: render::describe_other_limit(explanation).or(chain),
             holder_texts: holder_texts.collect(),
             wait_texts: wait_texts.collect(),
+            standby_texts: graph
+                .standbys
+                .iter()
+                .map(render::describe_standby)
+                .collect(),
+            permits_text: render::describe_permits(graph),
+            other_limit_text: render::describe_other_limit(explanation),
+            group_texts,
             path_texts: paths.iter().map(render::describe_path).collect(),
             next,
             silent,

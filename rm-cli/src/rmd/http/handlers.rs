@@ -12,7 +12,7 @@ use hyper::StatusCode;
 use rm_core::access::{Forbidden, Target};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, HealthView, MembersView, Query, StatusView};
-use rm_node::internal::{NodeExt as _, task};
+use rm_node::internal::{NodeExt as _, WarningKind, task};
 use serde::Serialize;
 use tokio::sync::Semaphore;
 
@@ -30,6 +30,7 @@ use crate::remote::servers::doubts;
 use crate::remote::target::redact_for_http;
 use crate::report::members::MembersLine;
 use crate::report::resource::SummaryLine;
+use crate::report::rows::{Row, Rows};
 use crate::report::status::StatusLine;
 
 /// Maximum number of resources per page. `PAGE` is the default.
@@ -47,12 +48,14 @@ struct StatusResponse {
     ready: bool,
     /// The reasons why the server is not ready.
     reasons: Vec<String>,
+    /// A sentence for each member that has left without a drain, and is still missing.
+    lost_members: Vec<String>,
 }
 
 /// The response of `/resources`: the resources that have any state, sorted by type and name.
 #[derive(Serialize)]
 struct ResourceList {
-    resources: Vec<Row>,
+    resources: Vec<ResourceRow>,
     /// The value to pass as `after` to get the next page, or null on the last page.
     next: Option<String>,
     /// The members that did not respond, if the query covered the whole cluster.
@@ -62,7 +65,7 @@ struct ResourceList {
 }
 
 #[derive(Serialize)]
-struct Row {
+struct ResourceRow {
     #[serde(flatten)]
     summary: SummaryLine,
     type_id: u32,
@@ -221,11 +224,14 @@ pub(super) async fn status(state: &Arc<HttpState>) -> Handled {
     let address = address.map_or_else(String::new, |address| address.to_string());
     let health = ask_health(state).await;
     let readiness = readiness_of(state, &members, health.as_ref());
+    let warnings = members.coordinator.warnings.iter();
+    let lost_members = warnings.filter(|it| WarningKind::of(it) == WarningKind::MemberLost);
     let whole = StatusResponse {
         status: StatusLine::new(&address, &status),
         cluster: MembersLine::new(&address, &members),
         ready: readiness.ready,
         reasons: readiness.reasons,
+        lost_members: lost_members.cloned().collect(),
     };
     Ok(HttpReply::found(&whole))
 }
@@ -233,13 +239,12 @@ pub(super) async fn status(state: &Arc<HttpState>) -> Handled {
 pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> Handled {
     let asked = ListQuery::parse(query)?;
     let misspelling = path_spelling(&asked.prefix).filter(|_| asked.after.is_none());
-    let mut page = visible_page(state, asked).await?;
-    page.doubts
-        .extend(misspelling.filter(|_| page.resources.is_empty()));
+    let (rows, mut page) = visible_page(state, asked).await?;
+    page.doubts.extend(misspelling.filter(|_| rows.is_empty()));
 
-    let last = page.resources.last().filter(|_| page.more);
-    let next = last.map(|last| format!("{}:{}", last.type_id.0, hex(last.key.as_bytes())));
-    let resources = page.resources.iter().map(|summary| Row {
+    let last = rows.last().filter(|_| page.more).map(|row| &row.last);
+    let next = last.map(|(type_id, key)| format!("{}:{}", type_id.0, hex(key.as_bytes())));
+    let resources = rows.iter().map(|Row { summary, .. }| ResourceRow {
         summary: SummaryLine::from(summary),
         type_id: summary.type_id.0,
     });
@@ -252,13 +257,16 @@ pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> Ha
     Ok(HttpReply::found(&list))
 }
 
-/// Returns the first page that has a visible resource, so that the cursor names no hidden one.
+/// Returns the rows of the visible resources, and the rest of the last answer. The rows are empty
+/// only at the end of the list, so that the cursor names no hidden resource.
 async fn visible_page(
     state: &Arc<HttpState>,
     mut asked: ListQuery,
-) -> Result<cluster::Listed, HttpReply> {
+) -> Result<(Vec<Row>, cluster::Listed), HttpReply> {
     let (visibility, limit) = (Visibility::of(&state.node), asked.limit as usize);
     visibility.check_listing()?;
+
+    let (mut converter, mut rows) = (Rows::new(&asked.prefix), Vec::new());
     loop {
         let mut page = match asked.of_all {
             true => cluster::list(state, asked.query(), asked.limit).await?,
@@ -268,11 +276,20 @@ async fn visible_page(
         asked.after = last.map(|last| (last.type_id, last.key.clone()));
         asked.limit = PAGE_MAX;
 
-        (page.resources).retain(|it| visibility.shows(it.type_id, &it.key));
-        if asked.after.is_none() || !page.resources.is_empty() {
-            page.more |= page.resources.len() > limit;
-            page.resources.truncate(limit);
-            return Ok(page);
+        let mut resources = std::mem::take(&mut page.resources);
+        resources.retain(|it| visibility.shows(it.type_id, &it.key));
+        let has_internal_locks = resources.iter().any(|it| converter.hides(it));
+        rows.extend(converter.extend(resources));
+
+        let is_last = asked.after.is_none();
+        if is_last {
+            rows.extend(converter.finish());
+        }
+        let needs_more = rows.is_empty() || (has_internal_locks && rows.len() < limit);
+        if is_last || !needs_more {
+            page.more |= rows.len() > limit;
+            rows.truncate(limit);
+            return Ok((rows, page));
         }
     }
 }

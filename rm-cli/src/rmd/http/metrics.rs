@@ -400,8 +400,9 @@ fn of_warnings(warnings: &[String]) {
             | WarningKind::WrongClock
             | WarningKind::Other => counted += 1,
             WarningKind::ClientCertificateExpiry => expires_soon = true,
-            // Certificates and the grace period have their own metrics.
+            // Certificates, members and the grace period have their own metrics.
             WarningKind::AwaitedClients
+            | WarningKind::MemberLost
             | WarningKind::CertificateExpiry
             | WarningKind::RefusedConnection => {}
         }

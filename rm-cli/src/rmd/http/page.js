@@ -10,6 +10,7 @@ const PATIENCE_MS = 6000; // request timeout
 const HOLDERS_SHOWN = 3; // these limits keep the advice on the first screen
 const WAITERS_SHOWN = 5;
 const NAME_BYTES_MAX = 255;
+const PATH_TYPE = 9; // the ID of the resource type `path`
 
 const $ = (id) => document.getElementById(id);
 const detail = $("detail"); // cached, because it leaves the document when its row is removed
@@ -89,7 +90,7 @@ async function ask(path, signal) {
   const answer = await fetch(path, { cache: "no-store", signal: AbortSignal.any([signal, AbortSignal.timeout(PATIENCE_MS)]) });
   if (answer.status === 404) return null;
   const object = await answer.json();
-  if (!answer.ok) throw new Refusal(object.error || `HTTP status ${answer.status}`);
+  if (!answer.ok) throw new Refusal([object.error || `HTTP status ${answer.status}`, object.hint].filter(Boolean).join("; "));
   return object;
 }
 
@@ -103,7 +104,9 @@ function showStatus(status, silent = []) {
   // An active server has another reason, such as its grace period, which the notice explains.
   const cause = status.standing !== "active" ? `: ${status.standing}` : status.grace_ms > 0 ? ": grace period" : "";
   setText(pill, status.ready ? "ready" : `not ready${cause}`);
-  pill.className = status.ready ? "pill good" : "pill bad";
+  const health = status.lost_members.length > 0 ? "weak" : "good";
+  pill.className = `pill ${status.ready ? health : "bad"}`;
+  showNotices($("lost"), status.lost_members);
   const reasons = $("reasons");
   reasons.hidden = status.ready;
   sync(reasons, status.reasons, (reason, index) => `${index}`, () => make("li"), setText);
@@ -204,13 +207,12 @@ function showContended({ contended: locks, contended_omitted: omitted }) {
 function showScope(waits, list) {
   const sameForm = (text) => text.replace(/[\d.]+ (?:us|ms|s|min|h|d)\b/g, "");
   const doubts = new Map([...waits.doubts, ...list.doubts].map((text) => [sameForm(text), text]));
-  $("scope").hidden = doubts.size === 0;
-  showTexts($("scope"), [...doubts.values()]);
+  showNotices($("scope"), [...doubts.values()]);
 }
 
 const many = (count, one, more) => `${count} ${count === 1 ? one : more}`;
 
-function showResources(list, waits) {
+function showResources(list, waits, covering) {
   const create = () => {
     const row = make("li");
     row.append(makeLink(row), make("span", "facts theirs"));
@@ -227,7 +229,9 @@ function showResources(list, waits) {
   const none = $("none");
   none.hidden = list.resources.length > 0;
   let empty = state.prefix ? "No held, cached or requested resources match this prefix." : "No resources are held, cached or requested.";
+  if (covering.length > 0) empty = `A path with this name is covered by the path lock ${covering[0].name}.`;
   if (state.prefix && waits.contended.length > 0) empty = `Requests for this name may be waiting at the path ${waits.contended[0].name}: see the contended locks.`;
+  showLinks($("covering"), covering);
   setText(none, list.doubts.length > 0 ? "No resource is known." : empty);
   $("next").disabled = !list.next;
   $("next").dataset.after = list.next || "";
@@ -313,13 +317,30 @@ function showTimeline(shown) {
   setText($("waiters-title"), shown.waiting > 0 ? `Queue of ${counted(shown.waiting, shown.waiting_precision)}, oldest first` : "Queue");
 
   const expand = $("expand");
-  expand.hidden = Math.max(shown.holders.length, shown.paths.length) <= HOLDERS_SHOWN && shown.waits.length <= WAITERS_SHOWN;
+  expand.hidden = Math.max(shown.holders.length, shown.paths.length) <= HOLDERS_SHOWN && Math.max(shown.waits.length, shown.standbys.length) <= WAITERS_SHOWN;
   expand.setAttribute("aria-expanded", String(state.expanded));
   setText(expand, state.expanded ? "Show fewer" : "Show more");
 }
 
 function showTexts(list, texts) {
   sync(list, texts, (text, index) => `${index}`, () => make("li", "theirs"), setText);
+}
+
+function showNotices(list, texts) {
+  list.hidden = texts.length === 0;
+  showTexts(list, texts);
+}
+
+function showStandbys(texts) {
+  $("standing-by").hidden = texts.length === 0;
+  setText($("standbys-title"), `${many(texts.length, "standby", "standbys")}, oldest first`);
+  showTexts($("standbys"), texts.slice(0, state.expanded ? undefined : WAITERS_SHOWN));
+}
+
+function showGroup(texts) {
+  $("group").hidden = !texts;
+  showNotices($("group-problems"), texts?.problems ?? []);
+  showTexts($("group-members"), texts?.members ?? []);
 }
 
 // Shows the answer of /why, or the request to select a resource if it is null.
@@ -331,27 +352,31 @@ function showOne(shown) {
   if (!shown) return;
 
   setText($("name"), shown.name);
-  const about = [shown.type, { free: "no holders or waiters", unknown: "its holders are unknown" }[shown.state]];
+  // A group and a lock can have the same name.
+  const isOnlyGroup = shown.group !== null && shown.type === "";
+  const ofLock = [shown.type, shown.permits_text, { free: "no holders or waiters", unknown: "its holders are unknown" }[shown.state]];
+  const about = [shown.group && `group of ${shown.group_texts.summary}`, ...(isOnlyGroup ? [] : ofLock)];
   if (shown.caches > 0) about.push(`cached by ${many(shown.caches, "node", "nodes")}`);
   if (shown.omitted > 0 && shown.waiting_precision !== "about") about.push(`${shown.omitted} entries omitted`);
   setText($("about"), about.filter(Boolean).join("; "));
 
+  showGroup(shown.group_texts);
+  $("lock").hidden = isOnlyGroup;
   showTimeline(shown);
+  showStandbys(shown.standby_texts);
   showTexts($("paths"), shown.path_texts.slice(0, state.expanded ? undefined : HOLDERS_SHOWN));
   Array.from($("paths").children).forEach((item, at) => item.classList.toggle("cycle", shown.paths[at].deadlock));
-  showElsewhere(shown.next);
+  showLinks($("elsewhere"), shown.next);
 
-  $("doubts").hidden = shown.doubts.length === 0;
-  showTexts($("doubts"), shown.doubts);
+  showNotices($("doubts"), [shown.other_limit_text, ...shown.doubts].filter(Boolean));
   $("help").hidden = shown.advice.length === 0;
   showTexts($("advice"), shown.advice);
 }
 
-// Shows links to the resources that block the lock or its holders.
-function showElsewhere(names) {
-  const elsewhere = $("elsewhere");
-  elsewhere.hidden = names.length === 0;
-  sync(elsewhere, names, idOf, () => make("a", "name"), (link, name) => {
+// Shows a link to each of the resources `names`.
+function showLinks(parent, names) {
+  parent.hidden = names.length === 0;
+  sync(parent, names, idOf, () => make("a", "name"), (link, name) => {
     setText(link, `Go to ${name.name}`);
     link.setAttribute("href", `#${idOf(name)}`);
   });
@@ -401,6 +426,13 @@ async function askLists(signal) {
   return [waits, first];
 }
 
+// Returns the path locks above the searched name that cover it.
+async function askCovering(signal) {
+  const ignoreRefusal = (error) => (error instanceof Refusal ? null : Promise.reject(error));
+  const path = await ask(`why?type=${PATH_TYPE}&name=${encodeText(state.prefix)}`, signal).catch(ignoreRefusal);
+  return path?.state === "busy" ? path.next : [];
+}
+
 async function poll(signal) {
   const status = await ask("status", signal);
   try {
@@ -408,7 +440,8 @@ async function poll(signal) {
     const id = state.chosen ?? defaultOf(waits.contended.map(idOf));
     const [type, hex] = id ? id.split(":") : [];
     const one = id ? await ask(`why?type=${type}&name=${encodeHex(hex)}`, signal) : null;
-    return { status, waits, list, id, one };
+    const covering = state.prefix && list.resources.length === 0 ? await askCovering(signal) : [];
+    return { status, waits, list, covering, id, one };
   } catch (error) {
     // The status explains why the server cannot list the locks.
     if (error instanceof Refusal) error.status = status;
@@ -416,12 +449,12 @@ async function poll(signal) {
   }
 }
 
-function show({ status, waits, list, id, one }) {
+function show({ status, waits, list, covering, id, one }) {
   state.shown = id;
   showStatus(status, [...waits.silent, ...list.silent]);
   showScope(waits, list);
   showContended(waits);
-  showResources(list, waits);
+  showResources(list, waits, covering);
   place();
   showOne(one);
   showFresh();

@@ -8,6 +8,7 @@ pub(crate) const BROKEN_LINK: &str = "the link between ";
 pub(crate) const CERTIFICATE_EXPIRY: &str = "the certificate ";
 pub(crate) const CLIENT_CERTIFICATE_EXPIRY: &str = "the certificate of the client ";
 pub(crate) const ETCD_SERVER_LOST: &str = "etcd runs without its server ";
+pub(crate) const MEMBER_LOST: &str = "the cluster runs without its member ";
 pub(crate) const REFUSED: &str = "a connection was refused: ";
 pub(crate) const UNREACHED: &str = "cannot reach the joining server ";
 pub(crate) const WRONG_CLOCK: &str = "the wall clock of ";
@@ -25,6 +26,8 @@ pub enum WarningKind {
     ClientCertificateExpiry,
     /// An etcd endpoint fails while another endpoint works.
     EtcdServerLost,
+    /// A member has left without a drain, and has been neither restarted nor replaced.
+    MemberLost,
     /// A connection was refused.
     RefusedConnection,
     /// A node cannot join, because it does not answer at its advertised address.
@@ -46,6 +49,7 @@ impl WarningKind {
             (CLIENT_CERTIFICATE_EXPIRY, Self::ClientCertificateExpiry),
             (CERTIFICATE_EXPIRY, Self::CertificateExpiry),
             (ETCD_SERVER_LOST, Self::EtcdServerLost),
+            (MEMBER_LOST, Self::MemberLost),
             (REFUSED, Self::RefusedConnection),
             (UNREACHED, Self::UnreachedCandidate),
             (WRONG_CLOCK, Self::WrongClock),

@@ -27,6 +27,7 @@ use crate::peer::Peer;
 
 pub(crate) mod awaited;
 pub(crate) mod links;
+mod lost_members;
 
 /// Maximum interval between checks of the lender's deadline, because timers may stop while the
 /// machine is suspended.
@@ -52,7 +53,10 @@ impl Server {
         self.context.node_state.set_view(view);
         let adopted = lender.adopt(self.context.now(), view, &|peer| self.freeze_lease(peer));
         if adopted == Adopted::Present {
-            *self.adopted() = Some(Arc::clone(view));
+            let previous = self.adopted().replace(Arc::clone(view));
+            if let Some(previous) = previous {
+                self.links.lost.lock().unpoisoned().on_view(&previous, view);
+            }
         }
         drop(lender);
 

@@ -69,6 +69,7 @@ impl Server {
         if let Some(lender) = lender {
             warnings.extend(self.broken_links(lender, now));
             warnings.extend(self.awaited_warning(lender, now));
+            warnings.extend(self.lost_members());
         }
         warnings.extend(self.wrong_clocks.warnings(now));
         #[cfg(feature = "rustls")]

@@ -1,6 +1,6 @@
 //! Tests of the page of a cluster member, with a real etcd.
 
-use rm_test_support::cli::cluster::DaemonCluster;
+use rm_test_support::cli::cluster::{DaemonCluster, until_members};
 use rm_test_support::cli::http;
 use rustix::process::Signal;
 
@@ -48,5 +48,28 @@ async fn silent_member_is_named_and_its_lock_is_not_called_free() {
         .shows("holders", |text| text.contains("holds it"))
         .await;
     browser.shows("scope", str::is_empty).await;
+    browser.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_member_is_named_until_it_returns_and_a_drained_one_is_not() {
+    let Some(browser) = Browser::start(1_280, 900).await else {
+        return;
+    };
+    let flags = ["--http=127.0.0.1:0"];
+    let Some(mut cluster) = DaemonCluster::start(&["a", "b", "c"], &flags) else {
+        return browser.end().await;
+    };
+    browser.open(&http::page(&cluster.servers[0]), "").await;
+
+    cluster.servers[1].signal(Signal::TERM);
+    until_members(&cluster.servers[0], 2);
+    cluster.servers[2].child.kill_and_wait();
+    until_members(&cluster.servers[0], 1);
+    let notice = "the cluster runs without its member c, which left without a drain";
+    browser.shows("lost", |text| text == notice).await;
+
+    cluster.join("c");
+    browser.shows("lost", str::is_empty).await;
     browser.end().await;
 }

@@ -20,6 +20,7 @@ use thirtyfour::prelude::*;
 mod cluster;
 mod faults;
 mod navigation;
+mod roles;
 
 /// The interval at which the page is polled for the expected content.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

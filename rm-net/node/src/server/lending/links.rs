@@ -17,6 +17,7 @@ use rm_process::{Unpoisoned as _, escape_name};
 use rm_protocol::cluster::{Lender, Route};
 use rm_protocol::session::packet::Body;
 
+use super::lost_members::LostMembers;
 use crate::context::warning_kind::BROKEN_LINK;
 #[cfg(feature = "etcd")]
 use crate::etcd::{EtcdHandle, MemberTraffic};
@@ -38,6 +39,7 @@ pub(in crate::server) struct MemberLinks {
     down_since: Mutex<BTreeMap<RootId, Time>>,
     /// A warning for each joining node that this member has failed to reach.
     unreached: Mutex<Vec<String>>,
+    pub(super) lost: Mutex<LostMembers>,
     #[cfg(feature = "etcd")]
     coordinator: OnceLock<EtcdHandle>,
     /// Set once the coordinator has been notified of a session from another machine.
@@ -135,6 +137,11 @@ impl Server {
             lender.on_connected(member);
             self.context.lender_changed.notify_one();
         }
+    }
+
+    /// Returns a warning for each member that has left without a drain, and is still missing.
+    pub(in crate::server) fn lost_members(&self) -> Vec<String> {
+        self.links.lost.lock().unpoisoned().warnings().collect()
     }
 
     /// Returns a warning for each broken link. Both ends of a link produce the same text.

@@ -95,6 +95,8 @@ impl PartialAnswer {
                 }
                 // A want lacks the mark while it also stands for an ordinary request.
                 known.is_standby |= entry.is_standby;
+                // A server that has restarted or taken the resource over has seen the request later.
+                known.age = known.age.max(entry.age);
 
                 let blockers = entry.behind.into_iter().take(EDGES_MAX);
                 let blockers = blockers.filter(|order| !known.behind.contains(order));
