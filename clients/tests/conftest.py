@@ -16,6 +16,9 @@ A participant takes a command, an address, a lock name and settings of the form 
     follow    prints "FENCE LABEL" or "none" for each writer
     contend   takes the lock forever. While it holds the lock, it prints
               "held MODE FENCE NOW VALID_FOR", and "end NOW" before the release
+    replicate (Rust, Python) is a member of a group with 12 shards, and a candidate for the role of
+              the same name, until its input ends. It prints the lines of `contend`, after the
+              number of a shard or "leader"
 
 It then prints its outcome: released, busy, lost, canceled, unavailable or "refused ERROR". The
 settings are:
@@ -29,9 +32,10 @@ settings are:
                       level
     name=malformed    appends invalid Unicode to the name
     label=default     sets no label. Otherwise the label is the name
+    standby=true      waits as a standby
     api=function      avoids the client object
 
-Times are nanoseconds of CLOCK_MONOTONIC. Python has only the command `contend`. Rust also has
+Times are nanoseconds of CLOCK_MONOTONIC. Python has only `contend` and `replicate`. Rust also has
 `hold`, with `capacity` and `units`, or with `write`.
 """
 

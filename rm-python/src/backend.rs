@@ -1,4 +1,4 @@
-//! The source of a process's locks: a server, or a node within the process.
+//! The source of a process's locks: a server, or an in-process client.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -31,11 +31,15 @@ pub(crate) enum Backend {
 }
 
 impl Backend {
-    pub(crate) const fn domain(&self) -> &Domain {
+    pub(crate) const fn client(&self) -> &Client {
         match self {
-            Self::Remote(client) => client.domain(),
-            Self::Local(session) => session.domain(),
+            Self::Remote(client) => client,
+            Self::Local(session) => &session.client,
         }
+    }
+
+    pub(crate) const fn domain(&self) -> &Domain {
+        self.client().domain()
     }
 
     pub(crate) const fn remote(&self) -> Option<&Client> {

@@ -13,11 +13,12 @@ use futures_util::future::{
 use pyo3::prelude::*;
 use rm_core::driver::Driver;
 use rm_core::inspect::Query;
+use rm_node::internal::ClientExt as _;
 use rm_process::{ProcessBound, ProcessLocal, Unpoisoned as _};
 
 use crate::backend::ConnectedClient;
 use crate::descriptors::check_descriptors;
-use crate::discarded;
+use crate::discarded::{self, Kind};
 use crate::error::ConnectFailure;
 use crate::settings::{ConnectSettings, RemoteSettings};
 
@@ -138,12 +139,31 @@ impl LazyClient {
         }
     }
 
+    /// Revokes the terms and shards, and waits up to `within` for their release. Other requests
+    /// still succeed, so that their owners can flush.
+    pub(crate) async fn end_terms(&self, within: Duration) {
+        let Some(ConnectedClient { backend, .. }) = self.connected() else {
+            return;
+        };
+        let client = backend.client();
+        client.revoke_terms();
+        discarded::release(self, Kind::Term);
+        select(pin!(client.terms_released()), pin!(client.pause(within))).await;
+    }
+
+    pub(crate) fn reject_requests(&self) {
+        self.state.lock().unpoisoned().is_closed = true;
+    }
+
     /// Rejects further requests, releases the holds of discarded guards, and disconnects if all
     /// other guards are released `within` the given time.
     pub(crate) async fn close(&self, within: Duration) -> bool {
-        self.state.lock().unpoisoned().is_closed = true;
+        self.reject_requests();
         // The shutdown starts first, so that a waiting request fails instead of getting the lock.
-        let release = async { discarded::release(self) };
+        let release = async {
+            discarded::release(self, Kind::Guard);
+            discarded::release(self, Kind::Term);
+        };
         join(self.disconnect(within), release).await.0
     }
 

@@ -18,6 +18,7 @@ use crate::error::invalid;
 use crate::local::LocalServer;
 use crate::locks::{PyPathLock, PyRwLock, PySemaphore, PyTypedLock};
 use crate::operation::{OperationOutput, PyOperation};
+use crate::roles::{self, subscription};
 use crate::settings::{ConnectSettings, PyTls, RemoteSettings, ServerSettings};
 
 /// The ID, the name and the modes of a lock type. A mode has a name and a mask of its conflicts.
@@ -83,7 +84,7 @@ impl PyConnector {
         Ok(Self::register(recipe, connect_timeout, server))
     }
 
-    /// Creates a connector for a node within this process.
+    /// Creates a connector for locks within this process.
     #[staticmethod]
     fn local(
         recipe: Py<PyAny>,
@@ -133,6 +134,22 @@ impl PyConnector {
         Py::new(name.py(), semaphore)
     }
 
+    fn campaign(&self, role: Text, label: Text) -> PyResult<PyOperation> {
+        roles::campaign(&self.0, role.0, label.0)
+    }
+
+    fn join(&self, group: Text, label: Text, shards: usize) -> PyResult<PyOperation> {
+        roles::join(&self.0, group.0, label.0, shards)
+    }
+
+    fn watch_role(&self, role: Text) -> PyResult<PyOperation> {
+        roles::watch_role(&self.0, role.0)
+    }
+
+    fn watch_group(&self, group: Text) -> PyResult<PyOperation> {
+        roles::watch_group(&self.0, group.0)
+    }
+
     /// Returns `True` if this process currently has a session with a server.
     fn is_connected(&self) -> bool {
         self.0
@@ -165,20 +182,36 @@ impl PyConnector {
     fn close(&self, other: &Self, timeout: Seconds) -> PyResult<PyOperation> {
         let within = arguments::duration("timeout", timeout.0)?;
         let (first, second) = (Arc::clone(&self.0), Arc::clone(&other.0));
-        let mut deadline = Instant::now() + within;
+        let started = Instant::now();
+        let mut deadline = started + within;
         if !first.settings.is_local() {
             deadline += DISCONNECT_TIMEOUT;
         }
         Ok(PyOperation::flag(Some(deadline), async move {
+            let rejection = RejectOnDrop([&first, &second]);
+            first.end_terms(within / 2).await;
+            drop(rejection);
+
+            let within = within.saturating_sub(started.elapsed());
             let second = async { Arc::ptr_eq(&first, &second) || second.close(within).await };
             join(first.close(within), second).await == (true, true)
         }))
     }
 
     fn prepare_exit(&self) -> PyOperation {
+        subscription::end_all();
         let client = Arc::clone(&self.0);
         let prepared = async move { client.prepare_exit(DISCONNECT_TIMEOUT).await };
         PyOperation::flag(Some(Instant::now() + DISCONNECT_TIMEOUT), prepared)
+    }
+}
+
+/// A guard that closes the connectors of a client, even if the wait for its terms is canceled.
+struct RejectOnDrop<'a>([&'a LazyClient; 2]);
+
+impl Drop for RejectOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.into_iter().for_each(LazyClient::reject_requests);
     }
 }
 

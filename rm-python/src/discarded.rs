@@ -1,30 +1,51 @@
-//! The holds of `acquire()` whose guards were garbage collected. They last until their client is
-//! closed or the process exits.
+//! The holds, terms and shards whose Python objects were garbage collected before their release.
+//! They last until their client is closed or the process exits.
 
 use std::sync::{Arc, Mutex};
 
 use rm_process::{ProcessLocal, Unpoisoned as _};
 
 use crate::connection::LazyClient;
-use crate::guard::PyGuardHold;
-use crate::resource::NamedResource;
 
-/// A hold and its resource, which must be dropped in this order.
-type DiscardedHold = (PyGuardHold, Arc<NamedResource>);
-
-static HOLDS: ProcessLocal<Mutex<Vec<DiscardedHold>>> = ProcessLocal::new(Mutex::default);
-
-/// Takes over the hold of a guard that is being collected.
-pub(crate) fn keep(hold: PyGuardHold, resource: Arc<NamedResource>) {
-    HOLDS.lock().unpoisoned().push((hold, resource));
+/// What the garbage collection of a guard, a term or a shard does with its lock.
+pub(crate) enum OnCollection {
+    /// The object belongs to a `with` statement, or an exception has kept it from the caller.
+    Release,
+    /// The caller has received the object, and must release it.
+    HoldUntilClose,
 }
 
-/// Releases the holds of `client`.
-pub(crate) fn release(client: &LazyClient) {
+/// The kinds of objects, which a closing client releases at different times.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Kind {
+    Guard,
+    /// A term or a shard.
+    Term,
+}
+
+struct Discarded {
+    _hold: Box<dyn Send>,
+    kind: Kind,
+    client: Arc<LazyClient>,
+}
+
+static HOLDS: ProcessLocal<Mutex<Vec<Discarded>>> = ProcessLocal::new(Mutex::default);
+
+/// Takes over the hold of an object that is being collected.
+pub(crate) fn keep(client: &Arc<LazyClient>, kind: Kind, hold: impl Send + 'static) {
+    HOLDS.lock().unpoisoned().push(Discarded {
+        _hold: Box::new(hold),
+        kind,
+        client: Arc::clone(client),
+    });
+}
+
+/// Releases the holds of one kind that belong to `client`.
+pub(crate) fn release(client: &LazyClient, kind: Kind) {
     let mut holds = HOLDS.lock().unpoisoned();
-    let own = holds.extract_if(.., |(_, resource)| std::ptr::eq(&*resource.client, client));
-    let own: Vec<_> = own.collect();
+    let is_selected = |it: &mut Discarded| it.kind == kind && std::ptr::eq(&*it.client, client);
+    let selected: Vec<_> = holds.extract_if(.., is_selected).collect();
 
     drop(holds);
-    drop(own);
+    drop(selected);
 }

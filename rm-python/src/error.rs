@@ -8,6 +8,7 @@ use pyo3::types::PyDict;
 use rm_core::error::LostReason;
 use rm_core::id::ResourceKey;
 use rm_core::runtime::AcquireError;
+use rm_node::roles::RoleError;
 use rm_node::{ConnectError, TlsError};
 use rm_process::escape_text;
 use rm_protocol::session::packet::RefuseCode;
@@ -221,6 +222,20 @@ pub(crate) fn not_acquired(
     }
 }
 
+/// Returns the exception for a failure of the role or group `name`.
+pub(crate) fn role_failure(
+    verb: &str,
+    name: &ResourceKey,
+    error: RoleError,
+    client: &Backend,
+) -> PyErr {
+    match error {
+        RoleError::Acquire(error) => not_acquired(verb, name, &error, client),
+        RoleError::ShardMismatch { .. } => Refused::new_err(format!("'{name}': {error}")),
+        _ => invalid(error),
+    }
+}
+
 /// Returns the exception for a lost hold. `note` is the operator's reason for revoking it.
 pub(crate) fn lost(
     name: &ResourceKey,
@@ -251,8 +266,8 @@ pub(crate) fn invalid(cause: impl ToString) -> PyErr {
 
 pub(crate) fn inherited() -> PyErr {
     Inherited::new_err(
-        "this guard or waiting request was inherited through fork and belongs to the parent \
-         process: acquire the lock again",
+        "this guard, waiting request, member or watch was inherited through fork and belongs to \
+         the parent process: create another one",
     )
 }
 

@@ -17,6 +17,7 @@ use rm_process::ProcessLocal;
 
 use crate::connection::{DISCONNECT_TIMEOUT, LazyClient, ProcessConnection};
 use crate::descriptors::check_descriptors;
+use crate::roles::subscription;
 use crate::self_waits::has_guards;
 
 /// How long to wait for the server if native code, which needs no GIL, may be using a lock.
@@ -45,6 +46,7 @@ pub(crate) fn disconnect_now() {
         DISCONNECT_TIMEOUT
     };
 
+    subscription::end_all();
     let clients = LazyClient::all();
     let disconnects = clients
         .iter()

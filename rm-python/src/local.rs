@@ -1,41 +1,41 @@
-//! The node within the process that serves `Client.local()`.
+//! The in-process client that serves `Client.local()`.
 //!
-//! Like a server, the node outlives each session. Tokens therefore keep rising when the client is
+//! Like a server, it outlives each session. Tokens therefore keep rising when the Python client is
 //! reopened, and the remaining guards of a closed session still block new requests.
 
 use std::sync::{Arc, OnceLock};
 
 use rm_core::modes::DeclaredType;
-use rm_core::runtime::Domain;
-use rm_node::{Node, NodeBuilder};
+use rm_node::internal::ClientExt as _;
+use rm_node::{Client, ClientBuilder};
 use rm_process::ProcessBound;
 use tokio::sync::watch;
 
-/// A node that starts with its first session.
+/// The owner of all locks, which starts with its first session.
 pub(crate) struct LocalServer {
-    node: ProcessBound<OnceLock<Node>>,
+    client: ProcessBound<OnceLock<Client>>,
     pub(crate) declared: Arc<[DeclaredType]>,
 }
 
 impl LocalServer {
     pub(crate) fn new(declared: Arc<[DeclaredType]>) -> Self {
-        let node = ProcessBound::new(OnceLock::new());
-        Self { node, declared }
+        let client = ProcessBound::new(OnceLock::new());
+        Self { client, declared }
     }
 
     /// Opens a session. Returns `None` in a forked child.
     pub(crate) fn connect(&self) -> Option<LocalSession> {
-        if ProcessBound::is_inherited(&self.node) {
+        if ProcessBound::is_inherited(&self.client) {
             return None;
         }
 
-        let node = self.node.get_or_init(|| {
+        let client = self.client.get_or_init(|| {
             let types = self.declared.iter().copied();
-            let builder = types.fold(Node::builder(), NodeBuilder::register);
+            let builder = types.fold(Client::builder(), ClientBuilder::register);
             builder.in_process()
         });
         Some(LocalSession {
-            node: node.clone(),
+            client: client.with_own_terms(),
             is_closed: watch::Sender::default(),
             guards: watch::Sender::default(),
         })
@@ -45,17 +45,13 @@ impl LocalServer {
 /// The use of a [`LocalServer`] until the client is closed.
 #[derive(Clone)]
 pub(crate) struct LocalSession {
-    node: Node,
+    pub(crate) client: Client,
     is_closed: watch::Sender<bool>,
     /// A channel that has one receiver for each guard.
     guards: watch::Sender<()>,
 }
 
 impl LocalSession {
-    pub(crate) const fn domain(&self) -> &Domain {
-        self.node.domain()
-    }
-
     /// Counts a guard until the result is dropped.
     pub(crate) fn count_guard(&self) -> watch::Receiver<()> {
         self.guards.subscribe()

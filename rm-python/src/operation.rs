@@ -17,6 +17,7 @@ use rm_process::{ProcessBound, Unpoisoned as _};
 use crate::error::{UsageError, inherited};
 use crate::guard::PyGuard;
 use crate::notifier::PyNotifier;
+use crate::roles::{NumberedState, PyMembership, PyOwnership, PyWatcher};
 
 /// A future and its result. Leaving its `with` block withdraws the request, or releases the lock if
 /// the result was not taken.
@@ -41,6 +42,12 @@ pub(crate) enum OperationOutput {
     Flag(bool),
     /// The label, the node and the token of a writer.
     Writer(Option<(String, String, u64)>),
+    /// A term or a shard, or `None` after the last shard.
+    Ownership(Option<PyOwnership>),
+    Membership(PyMembership),
+    Watcher(PyWatcher),
+    /// The state of a watch, or `None` after the last state.
+    State(Option<NumberedState>),
 }
 
 impl PyOperation {

@@ -1,10 +1,13 @@
 //! The Rust participant of `clients/tests/conftest.py`, which describes its output.
 
 use std::error::Error;
+use std::pin::pin;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
+use rm_core::runtime::block_on;
 use rm_core::testing::random::Random;
-use rm_net::Client;
+use rm_net::{Client, Term};
 use rm_rwlock::all::LockSpec;
 use rm_rwlock::{Guard, Mode, RwLockType};
 use rustix::time::{ClockId, clock_gettime};
@@ -52,13 +55,51 @@ fn hold(client: &Client, name: &str, settings: &[String]) -> Result<(), Box<dyn 
     Ok(())
 }
 
+/// Reports the ownership of `resource` until it is revoked, or `rounds` are over.
+fn own(term: &Term, resource: &str, rounds: usize) {
+    let mut revoked = pin!(term.revoked());
+    let mut context = Context::from_waker(Waker::noop());
+    for _ in (0..rounds).take_while(|_| revoked.as_mut().poll(&mut context).is_pending()) {
+        let (now, valid_for) = (now(), term.valid_for().unwrap_or_default());
+        let (fence, valid_for) = (term.fence(), valid_for.as_nanos());
+        println!("{resource} held write {fence} {now} {valid_for}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    println!("{resource} end {}", now());
+}
+
+/// Serves shards of a group and leads the role of the same name, until the input ends.
+fn replicate(client: &Client, name: &str) {
+    std::thread::scope(|threads| {
+        threads.spawn(|| {
+            let role = client.role(name);
+            while let Some(term) = block_on(role.campaign("rust")).expect("no error") {
+                own(&term, "leader", 4);
+            }
+        });
+        threads.spawn(|| {
+            std::io::read_to_string(std::io::stdin()).expect("the input is text");
+            let _report = block_on(client.shut_down_gracefully(TIMEOUT));
+        });
+
+        let mut member = client.group(name).join("rust", 12);
+        while let Some(shard) = block_on(member.next()).expect("no error") {
+            threads.spawn(move || own(&shard, &shard.index().to_string(), usize::MAX));
+        }
+    });
+}
+
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<_> = std::env::args().collect();
     let client = Client::from_env()
         .endpoint(&arguments[2])
         .connect()
         .blocking()?;
-    rm_core::runtime::block_on(client.connected())?;
+    block_on(client.connected())?;
+    if arguments[1] == "replicate" {
+        replicate(&client, &arguments[3]);
+        return Ok(());
+    }
     if arguments[1] == "hold" {
         return hold(&client, &arguments[3], &arguments[4..]);
     }

@@ -1,4 +1,4 @@
-"""Distributed read-write locks and semaphores, for threads, green threads and asyncio.
+"""Distributed locks, semaphores, leaders and shards, for threads, green threads and asyncio.
 
 Example::
 
@@ -37,13 +37,19 @@ from ._group import GroupRequest, Guards
 from ._methods import PathFence, Writer
 from ._mutex import AsyncLock, AsyncRLock, Lock, RLock
 from ._native import Guard, PathLock, Request, RwLock, Semaphore, Tls, TypedLock
+from ._roles import Campaign, Group, Member, Role
+from ._terms import Shard, Term
+from ._watch import UNKNOWN, Peer, Unknown, Watch
 
 __all__ = [
+    "UNKNOWN",
     "AsyncLock",
     "AsyncRLock",
+    "Campaign",
     "Client",
     "Closed",
     "Error",
+    "Group",
     "GroupRequest",
     "Guard",
     "Guards",
@@ -52,19 +58,26 @@ __all__ = [
     "InvalidArgument",
     "Lock",
     "Lost",
+    "Member",
     "NotAllowed",
     "PathFence",
     "PathLock",
+    "Peer",
     "RLock",
     "Refused",
     "Request",
+    "Role",
     "RwLock",
     "Semaphore",
+    "Shard",
+    "Term",
     "Timeout",
     "Tls",
     "TypedLock",
     "Unavailable",
+    "Unknown",
     "UsageError",
+    "Watch",
     "Writer",
 ]
 __version__ = _native.VERSION

@@ -12,7 +12,7 @@ _HINTS: dict[type, dict[str, str]] = {
     Client: {
         "byte_range": _RUST.format("byte ranges: lock fixed blocks with lock_all"),
         "counter": _RUST.format("counters: guard.fence is a number that only rises"),
-        "election leader_election": "the leader is the holder of client.rw_lock(name).write()",
+        "election leader_election": "use client.role(name).campaign(label)",
         "dlm_lock": 'use client.typed_lock(name, "dlm").request("EX")',
         "add_listener": "use guard.wait_lost(), and the logger `rmlock`",
     },
