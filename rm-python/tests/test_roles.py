@@ -229,6 +229,7 @@ def test_forked_child_owns_nothing_and_can_join(script, name):
 
 def test_ctrl_c_ends_the_workers_and_frees_the_shards(script, client, name):
     code = f"""
+        signal.signal(signal.SIGINT, signal.default_int_handler)
         def serve(shard):
             with shard:
                 print("serving")
