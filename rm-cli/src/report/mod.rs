@@ -1,7 +1,6 @@
 //! JSON and text forms of server state. Commands print them, and the HTTP interface serves them.
 
 pub(crate) mod contended;
-pub(crate) mod group;
 pub(crate) mod long_wait;
 pub(crate) mod members;
 pub(crate) mod resource;

@@ -174,7 +174,7 @@ fn search_guide_loop(updates: usize) -> (Failure, usize) {
 }
 
 #[test]
-fn missing_token_check_is_found_early_and_without_the_librarys_locks() {
+fn missing_token_check_is_found_early_and_without_internal_locks() {
     let (failure, executions) = search_guide_loop(1);
     assert!(executions <= 1_000, "{executions} executions");
     assert!(failure.trace.contains("`count/@shard/0`"), "{failure}");

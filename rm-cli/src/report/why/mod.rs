@@ -4,13 +4,13 @@ use rm_core::id::{ResourceKey, TypeId};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::group::GroupLine;
 use super::incarnation;
 use crate::io::output::{Output, escape_text, hex, join, millis, readable};
 
 mod advice;
 pub(crate) mod explanation;
 pub(crate) mod graph;
+pub(crate) mod group;
 pub(crate) mod layout;
 pub(crate) mod paths;
 pub(crate) mod render;
@@ -19,6 +19,7 @@ pub(crate) mod survey;
 
 use self::explanation::Explanation;
 use self::graph::{Graph, GraphHolder, GraphWait, Possession, Precision};
+use self::group::GroupLine;
 use self::paths::{Evidence, Path};
 use self::survey::Survey;
 

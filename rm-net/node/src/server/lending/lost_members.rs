@@ -76,7 +76,7 @@ mod tests {
     fn member_is_lost_until_it_returns_or_is_replaced() {
         assert_eq!(lost_after(&["abc", "ab", "a"]), "cb");
         assert_eq!(lost_after(&["abc", "ab", "a", "ab"]), "c");
-        assert_eq!(lost_after(&["abc", "ab", "abd"]), "");
+        assert_eq!(lost_after(&["abc", "ab", "abx"]), "");
     }
 
     #[test]

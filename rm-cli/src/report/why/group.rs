@@ -16,8 +16,8 @@ use rm_rwlock::RwLockType;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::why::graph::{Graph, GraphHolder, Possession};
-use super::why::render::of_holder;
+use super::graph::{Graph, GraphHolder, Possession};
+use super::render::of_holder;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{describe_doubt, join, plural, readable};
 use crate::remote::merge::Merge;
@@ -353,7 +353,7 @@ fn describe_shards(shards: &[usize]) -> String {
 mod tests {
     use rm_core::inspect::{Entry, EntryKind};
 
-    use super::super::why::graph::tests::{entry, view};
+    use super::super::graph::tests::{entry, view};
     use super::*;
 
     fn held_by(kind: EntryKind, node: &str) -> Ownership {
