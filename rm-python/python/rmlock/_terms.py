@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Term:
-    """The ownership of a role. It lasts until `release()`, the client's `close()` or the exit.
+    """The ownership of a role. It lasts until `release()` or the exit.
 
     Work until the term is revoked, and pass `fence` to the storage that you write to. Any thread or
     task can use a term. A `with` statement releases it.

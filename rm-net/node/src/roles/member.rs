@@ -286,7 +286,7 @@ impl Driver {
                 "all seats are taken, and a dead member keeps one for a lease"
             }
             MemberStatus::Unreachable => "a server is unreachable",
-            MemberStatus::Suspended => "the application must call `Member::next`",
+            MemberStatus::Suspended => "the application must accept its shards",
             MemberStatus::Joining | MemberStatus::Joined | MemberStatus::Ended => return,
         };
         tracing::warn!(target: LOG_TARGET, ?group, cause, "the member is waiting to join its group");

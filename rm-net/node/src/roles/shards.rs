@@ -6,6 +6,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_rwlock::LostReason;
 use rm_types::semaphore::OwnedPermit;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -43,7 +44,8 @@ pub enum MemberStatus {
     /// The member cannot reach a server that it needs. It joins when that server answers.
     Unreachable,
     /// The application may hang: it has not accepted a shard for a lease, or an operator has
-    /// released the seat. The member joins again when [`next`](super::Member::next) is polled.
+    /// released its seat or a shard. The member joins again when [`next`](super::Member::next) is
+    /// polled.
     Suspended,
     /// The membership has ended, because of an error or because the client has shut down.
     Ended,
@@ -71,7 +73,8 @@ pub(super) struct Membership {
     pub(super) label: String,
     pub(super) shards: usize,
     pub(super) inbox: watch::Sender<Inbox>,
-    /// Reports a shard that cannot be acquired. One report suffices, because the member then leaves.
+    /// Reports a shard that cannot be acquired or was released by force. One report suffices,
+    /// because the member then leaves.
     pub(super) interruptions: mpsc::Sender<Interruption>,
 }
 
@@ -205,9 +208,15 @@ async fn own(
         match acquired {
             Ok((guard, permit)) => {
                 let term = Term::of_shard(client, guard, is_assigned.clone(), permit);
-                let end = offer(&membership.inbox, Shard { index, term }, &mut is_assigned).await;
-                if end == OfferEnd::DroppedEarly && early_drops.add() >= EARLY_DROPS_MAX {
-                    report_early_drops(membership, index);
+                match offer(&membership.inbox, Shard { index, term }, &mut is_assigned).await {
+                    OfferEnd::DroppedEarly if early_drops.add() >= EARLY_DROPS_MAX => {
+                        report_early_drops(membership, index);
+                    }
+                    OfferEnd::Revoked => {
+                        let interruption = Interruption::Lost(LostReason::Revoked);
+                        drop(membership.interruptions.try_send(interruption));
+                    }
+                    OfferEnd::DroppedEarly | OfferEnd::LostOrUnassigned => {}
                 }
             }
             Err(interruption) => drop(membership.interruptions.try_send(interruption)),
@@ -267,10 +276,11 @@ fn report_early_drops(membership: &Membership, shard: usize) {
 }
 
 /// The reason why the ownership of a shard has ended.
-#[derive(PartialEq)]
 enum OfferEnd {
     /// The application has dropped a shard that was still assigned to it.
     DroppedEarly,
+    /// An operator or an access rule has taken the lock away.
+    Revoked,
     LostOrUnassigned,
 }
 
@@ -301,8 +311,10 @@ async fn offer(
         false
     });
     drop(withdrawn);
-    ended.await;
-    end
+    match ended.await {
+        Some(LostReason::Revoked) => OfferEnd::Revoked,
+        Some(_) | None => end,
+    }
 }
 
 async fn unassigned(is_assigned: &mut watch::Receiver<bool>) {

@@ -28,7 +28,8 @@ pub struct Term {
     /// The task that announces a leader. It is declared first, so that it ends before the release.
     _announcer: Task,
     guard: OwnedWriteGuard,
-    /// For a shard, its member's permit to use that number of shards.
+    /// For a shard, its member's permit to use that number of shards. A lost shard keeps the permit,
+    /// because no token would fence its owner from the shards of another number.
     permit: Option<Arc<OwnedPermit>>,
     signals: ProcessBound<Signals>,
 }

@@ -292,6 +292,17 @@ async fn hung_member_stays_out_after_a_forced_release() {
 }
 
 #[tokio::test]
+async fn hung_member_does_not_retake_a_shard_that_an_operator_has_released() {
+    let cluster = Cluster::start().await;
+    let mut hung = cluster.client("hung").await.group("g").join("hung", 1);
+    let _never_polled = next_shard(&mut hung).await;
+
+    force_release(&cluster, "g/@shard/0").await;
+    until_status(&hung, MemberStatus::Suspended).await;
+    let _taken = next_shard(&mut cluster.client("b").await.group("g").join("b", 1)).await;
+}
+
+#[tokio::test]
 async fn one_access_rule_on_the_prefix_suffices() {
     let rules = |action| {
         let rule = Rule::new(["*"], [action]).and_then(|rule| rule.names(["app/g/", "app/x"]));
