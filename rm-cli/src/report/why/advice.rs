@@ -223,6 +223,14 @@ mod tests {
     }
 
     #[test]
+    fn omitted_entries_behind_a_standby_do_not_count_as_waiters() {
+        let mut view = night();
+        view.entries[3].is_standby = true;
+        view.omitted = 1_000;
+        assert_eq!(busy(view).graph.queue.to_string(), "at least 1");
+    }
+
+    #[test]
     fn no_command_revokes_all_permits_to_admit_one_waiter() {
         let mut view = crowd(3, 1);
         view.type_id = SemaphoreType::ID;

@@ -324,6 +324,13 @@ impl Graph {
             }
         }
         self.queue.count -= self.standbys.len() as u64;
+        if self.omitted > 0 {
+            // The omitted entries may all be standbys.
+            self.queue = QueueLength {
+                count: self.waits.len() as u64,
+                precision: Precision::AtLeast,
+            };
+        }
 
         for (index, holder) in self.holders.iter_mut().enumerate() {
             let waits = self.waits.iter().enumerate();

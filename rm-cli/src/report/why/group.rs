@@ -28,6 +28,9 @@ use crate::remote::servers::{Scope, Servers};
 /// many.
 const LOCKS_MAX: usize = 10_000;
 
+/// Maximum number of ranges of shards in a sentence. The JSON report has all shards.
+const RUNS_MAX: usize = 16;
+
 /// The state of a group.
 #[derive(Debug, JsonSchema, Serialize)]
 pub(crate) struct GroupLine {
@@ -237,7 +240,9 @@ impl GroupLine {
     fn owner(&mut self, holder: GraphHolder) -> &mut GroupMemberLine {
         let is_same = |member: &GroupMemberLine| {
             let node = NodeRef::new(&member.node, member.holder.boot);
-            node.is(holder.owner()) && member.label == holder.label
+            let is_label_unknown =
+                member.state == GroupMemberState::Silent && member.label.is_empty();
+            node.is(holder.owner()) && (is_label_unknown || member.label == holder.label)
         };
         let index = self.members.iter().position(is_same).unwrap_or_else(|| {
             let leaving = GroupMemberLine::new(holder, GroupMemberState::Leaving);
@@ -282,9 +287,15 @@ impl GroupLine {
             let (who, shards) = (of_holder(&member.holder), describe_shards(&member.shards));
             match member.state {
                 GroupMemberState::Joined if self.shards == Some(0) => who,
+                GroupMemberState::Joined if self.unchecked > 0 => {
+                    format!("{who} owns {shards} of those that were checked")
+                }
                 GroupMemberState::Joined => format!("{who} owns {shards}"),
                 GroupMemberState::Leaving => format!("{who} has left, and still owns {shards}"),
-                GroupMemberState::Silent => format!("{who} may be a member, but did not answer"),
+                GroupMemberState::Silent if member.shards.is_empty() => {
+                    format!("{who} may be a member, but did not answer")
+                }
+                GroupMemberState::Silent => format!("{who} may be a member, and owns {shards}"),
             }
         };
         self.members.iter().map(describe).collect()
@@ -338,10 +349,14 @@ async fn announced_count(
 /// Describes ascending numbers of shards, as in "4 shards (0-2, 7)".
 fn describe_shards(shards: &[usize]) -> String {
     let runs = shards.chunk_by(|one, next| one + 1 == *next);
-    let runs = runs.map(|run| match run {
+    let mut runs = Vec::from_iter(runs.map(|run| match run {
         [first, .., last] => format!("{first}-{last}"),
         single => single[0].to_string(),
-    });
+    }));
+    if runs.len() > RUNS_MAX {
+        runs.truncate(RUNS_MAX);
+        runs.push("...".into());
+    }
     match shards {
         [] => "no shard".into(),
         [only] => format!("shard {only}"),
@@ -384,13 +399,20 @@ mod tests {
     fn report_accounts_for_each_shard() {
         let expected = "\
 g (group): 2 members, 7 shards
-a:80 on a owns 3 shards (0-1, 3)
+a:80 on a owns 3 shards (0-1, 3) of those that were checked
 b:80 on b may be a member, but did not answer
 c:80 on c has left, and still owns shard 2
 no owner: shard 6
 unknown owner: shard 4
 not checked in time: 1 shard";
         assert_eq!(text_with(Vec::new()), expected);
+    }
+
+    #[test]
+    fn long_list_of_shards_is_cut() {
+        let text = describe_shards(&Vec::from_iter((0..4_096).step_by(2)));
+        assert!(text.starts_with("2048 shards (0, 2, "), "{text}");
+        assert!(text.ends_with(", 30, ...)"), "{text}");
     }
 
     #[test]

@@ -208,7 +208,8 @@ fn standby_lines(graph: &Graph, shown: usize) -> Vec<String> {
         lines.push(format!("{place}. {}", render::describe_standby(standby)));
     }
     if let more @ 1.. = graph.standbys.len().saturating_sub(shown) {
-        lines.push(format!("and {more} more"));
+        let bound = if graph.omitted > 0 { "at least " } else { "" };
+        lines.push(format!("and {bound}{more} more"));
     }
     lines
 }
