@@ -1,8 +1,9 @@
 //! The parameters of a request: the amount, the wait mode and rarely used options.
 
 use core::time::Duration;
+use std::sync::Arc;
 
-use crate::id::GroupId;
+use crate::id::{GroupId, Note};
 use crate::primitives::FastPath;
 use crate::time::Time;
 use crate::trace::TraceContext;
@@ -115,6 +116,15 @@ impl<L> Ask<L> {
     pub(in crate::runtime) fn priority(&self) -> Duration {
         let options = self.options.as_ref();
         options.map_or(Duration::ZERO, |options| options.priority)
+    }
+
+    /// Adds the standby mark to `note` if the request is a standby.
+    #[inline]
+    pub(in crate::runtime) fn mark_standby(&self, note: Arc<Note>) -> Arc<Note> {
+        match &self.options {
+            Some(options) if options.is_standby => note.into_standby(),
+            Some(_) | None => note,
+        }
     }
 
     /// Returns `true` if the request has no option that must be stored with its hold, except a
