@@ -85,9 +85,9 @@ impl Execution {
     pub(super) fn resume_pollers(&self) {
         let mut pollers = self.spawned.pollers.take();
         let count = pollers.len();
-        pollers.retain(|it| {
-            !it.resume.is_closed()
-                && self.holder_tokens(it.caller, it.type_id, &it.lock) == it.tokens
+        pollers.retain(|poller| {
+            !poller.resume.is_closed()
+                && self.holder_tokens(poller.caller, poller.type_id, &poller.lock) == poller.tokens
         });
 
         if pollers.len() < count {

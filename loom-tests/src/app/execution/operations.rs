@@ -40,7 +40,10 @@ fn takes_steps(lock: &ResourceKey) -> bool {
 impl Execution {
     /// Returns the current task, if an operation on `lock` is one of its steps.
     fn stepping_task(&self, lock: &ResourceKey) -> Option<TaskId> {
-        self.current_task().filter(|_| takes_steps(lock))
+        if !takes_steps(lock) {
+            return None;
+        }
+        self.current_task()
     }
 
     fn record_operation(&self, task: TaskId, lock: &ResourceKey, operation: Operation<'_>) {

@@ -34,7 +34,7 @@ pub(super) fn advice(explanation: &Explanation, named: usize) -> Vec<String> {
             blocking
                 .iter()
                 .take(named)
-                .map(|it| advice_on_holder(graph, it)),
+                .map(|holder| advice_on_holder(graph, holder)),
         );
         lines.extend(advice_on_nested_read(graph, &blocking));
     }

@@ -89,7 +89,10 @@ async fn find_other_limit(servers: &mut Servers, graph: &Graph) -> Option<Resour
 /// Returns the paths for which the blockers of the path in `graph` hold it, if all of those blockers
 /// hold only an intention.
 async fn find_blocking_paths(servers: &mut Servers, graph: &Graph) -> Vec<ResourceKey> {
-    let blockers = graph.holders.iter().filter(|it| !it.wanted_by.is_empty());
+    let blockers = graph
+        .holders
+        .iter()
+        .filter(|holder| !holder.wanted_by.is_empty());
     let is_intention = |holder: &GraphHolder| INTENTIONS.contains(&&*holder.mode);
     let has_only_intentions =
         blockers.clone().next().is_some() && blockers.clone().all(is_intention);
@@ -111,7 +114,10 @@ async fn find_blocking_paths(servers: &mut Servers, graph: &Graph) -> Vec<Resour
         Shown::Failed | Shown::Unasked => None,
     });
     let has_blocker = |view: &ResourceView| {
-        let mut holds = view.entries.iter().filter(|it| it.kind == EntryKind::Holds);
+        let mut holds = view
+            .entries
+            .iter()
+            .filter(|entry| entry.kind == EntryKind::Holds);
         holds.any(is_blocker)
     };
     views.filter(has_blocker).map(|view| view.key).collect()
@@ -131,8 +137,8 @@ async fn paths_below(servers: &mut Servers, ancestor: &ResourceKey) -> Vec<Resou
         let listed = page.into_iter().flatten();
         paths.extend(
             listed
-                .filter(|it| it.type_id == PathType::ID)
-                .map(|it| it.key),
+                .filter(|resource| resource.type_id == PathType::ID)
+                .map(|resource| resource.key),
         );
     }
     paths

@@ -105,8 +105,10 @@ impl ListedLocks {
                 break;
             }
             examined += page.len();
-            for summary in page.into_iter().filter(|it| it.type_id == RwLockType::ID) {
-                listed.add(summary.key);
+            for summary in page {
+                if summary.type_id == RwLockType::ID {
+                    listed.add(summary.key);
+                }
             }
         }
         Ok(listed)
